@@ -20,6 +20,11 @@ export const isS3Url = (location: string): boolean => location.startsWith('s3://
 const urlPattern = /^ *[A-Za-z][A-Za-z0-9+.-]*:[/]/;
 const s3Pattern = /^s3:[/]{2}[a-z0-9][a-z0-9.-]+[a-z0-9]([/]|$)/;
 
+/** Whether `location` is neither a path nor a valid `s3://BUCKET/PREFIX`. */
+export function isUnsupportedUrl(location: string): boolean {
+  return urlPattern.test(location) && (!s3Pattern.test(location) || `${location}/`.includes('/../'));
+}
+
 const fields = z.object({
   everySteps: z
     .int32()
@@ -89,7 +94,6 @@ export const checkpoint = withRules(
     rule: `!self.directory.matches('${urlPattern.source}') || (self.directory.matches('${s3Pattern.source}') && !(self.directory + '/').contains('/../'))`,
     message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
     fieldPath: '.directory',
-    holds: ({ directory }) =>
-      !urlPattern.test(directory) || (s3Pattern.test(directory) && !`${directory}/`.includes('/../')),
+    holds: ({ directory }) => !isUnsupportedUrl(directory),
   },
 ).describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

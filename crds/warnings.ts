@@ -29,6 +29,8 @@ export const warningConditions = {
   PaddedIterator: 'WorkerWarning',
   CompletionsCut: 'WorkerWarning',
   TokensNotStored: 'WorkerWarning',
+  TokensNotDeleted: 'WorkerWarning',
+  /** Only a worker of 0.7 warns of this. A newer worker fails. */
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   MlflowFailed: 'WorkerWarning',

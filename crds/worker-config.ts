@@ -421,6 +421,8 @@ export const finalReport = z.object({
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),
+  /** The training report with the sample completions, which the page in `model` lacks. */
+  privatePage: z.string().optional(),
   /** Describes a fine-tuned Hugging Face model. Only rank 0 sets this field. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
   /** The text that the model generated for the first prompt, before training and most recently. */

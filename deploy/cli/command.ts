@@ -55,8 +55,8 @@ function modelFormat(text: string): (typeof modelFormats)[number] {
 const files = new Argument('<files...>', 'YAML or JSON manifests; a file may contain several documents');
 const source = new Argument(
   '<source>',
-  'a run directory, checkpoint directory, checkpoint file, s3:// URL or job name. A job is looked up in the latest ' +
-    'local run that trained it, then on the cluster; with --context or --namespace, only on the cluster',
+  'a run directory, checkpoint directory, checkpoint file, s3:// URL or job name. A name stands for its latest ' +
+    'local run, or else for the job on the cluster; with --context or --namespace, only for the job on the cluster',
 );
 const set = new Option(
   '--set <path=value>',
@@ -198,7 +198,8 @@ function defineCommands(program: Command) {
       'Export a trained model',
       'Writes the model of the latest checkpoint to a directory named after the job: model.json and weights for ' +
         'tf.loadLayersModel, model.safetensors, and the training report index.html. A Hugging Face model is written ' +
-        'for transformers or PEFT instead.',
+        'for transformers or PEFT instead. A LoRA adapter is merged if it cannot carry the class names, the config or ' +
+        'the stop tokens of the model. An older checkpoint or run is exported only if you name it.',
     )
       .addArgument(source)
       .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
@@ -208,9 +209,15 @@ function defineCommands(program: Command) {
         ),
       )
       .addOption(
+        new Option('--adapter', 'write only the LoRA adapter, even if PEFT needs more steps to load it').conflicts([
+          'merge',
+          'format',
+        ]),
+      )
+      .addOption(
         new Option(
           '--dtype <name>',
-          "type of the weights (default: float32, or with --merge the base model's)",
+          "type of the weights (default: float32, or for a merged model the base model's)",
         ).choices(['float32', 'bfloat16', 'float16'] as const),
       )
       .option(
@@ -218,7 +225,7 @@ function defineCommands(program: Command) {
         'folder, s3:// URL or Hub name of the base model, if it has moved since training',
         string,
       )
-      .option('--output <dir>', 'parent of the exported directory', string, '.')
+      .option('--output <dir>', 'parent of the exported directory: a path or s3://BUCKET/PREFIX', string, '.')
       .option('--overwrite', 'replace the files of an earlier export', false)
       .option('--best', 'export the best checkpoint; requires periodic validation', false)
       .addOption(new Option('--step <n>', 'export the checkpoint of this step').argParser(integer(0)).conflicts('best'))

@@ -14,7 +14,7 @@ export function readReports(directory: string, jobUid: string): FinalReports {
     .map((name) => join(path, name));
   const readings = files.map((file) => readFinalReport(file, () => JSON.parse(readFileSync(file, 'utf8'))));
   const { ranks, unreadable } = collectReports(readings);
-  return { ranks: ranks.map(withRealModelPath), unreadable };
+  return { ranks: ranks.map(withRealPaths), unreadable };
 }
 
 /** The step of a job's last checkpoint, according to the termination messages of its rank 0. */
@@ -27,10 +27,14 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** Resolves symlinks in the model's path, because a later job with the same name would point them at its own model. */
-function withRealModelPath(report: FinalReport): FinalReport {
-  const { model } = report;
-  return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;
+/** Resolves symlinks in the report's paths, because a later job of the same name would point them at its own files. */
+function withRealPaths(report: FinalReport): FinalReport {
+  const resolved = { ...report };
+  for (const field of ['model', 'privatePage'] as const) {
+    const path = report[field];
+    if (path !== undefined && existsSync(path)) resolved[field] = realpathSync(path);
+  }
+  return resolved;
 }
 
 const shownCharacters = 400;

@@ -84,24 +84,38 @@ describe('a job with epochs that resumes with another number of samples @e2e', f
     }
   });
 
-  it('says so if no epochs are left, and trains once it gets more @slow', async () => {
+  async function refusalOf(job: WorkerGroupOptions): Promise<string> {
+    const workers = rig.start(job);
+    await exitsOf(workers);
+    const { reason, message } = (await workers[0]!.ended).termination!;
+    assert.equal(reason, 'NothingToTrain', outputs(workers));
+    return message;
+  }
+
+  it('is refused if no epochs are left, and trains once it gets more @slow', async () => {
     await run(jobOf('first', undefined, 1, { numSamples: 22 }));
-    const same = await run(jobOf('same', 'first', 1, { numSamples: 40 }));
-    assert.deepEqual([same.steps, same.added], [6, Array(40).fill(0)]);
-    assert.match(same.warning, /No epochs are left, .* raise training\.epochs/);
-    assert.deepEqual((await run(jobOf('next', 'same', 2, { numSamples: 40 }))).added, Array(40).fill(1));
+    const refusal = await refusalOf(jobOf('same', 'first', 1, { numSamples: 40 }));
+    assert.match(refusal, /No epochs are left, .* raise training\.epochs; to start a new stage .*job:first/);
+    assert.deepEqual((await run(jobOf('next', 'first', 2, { numSamples: 40 }))).added, Array(40).fill(1));
   });
 
   it('trains no step on any rank after an early stop, until it gets more patience @slow', async () => {
     const first = await run(jobOf('first', undefined, 9, { numSamples: 11, patience: 1 }));
     assert.deepEqual(first.validatedSteps, [3, 6]);
-    // The 24 samples of the six steps become position 262 of 120 samples, where no validation is due.
-    const stopped = await run(jobOf('stopped', 'first', 9, { numSamples: 120, patience: 1 }));
-    assert.deepEqual([stopped.steps, stopped.added], [6, Array(120).fill(0)]);
-    assert.match(stopped.stoppedEarly!, /has not improved since step 3/);
-    assert.match(stopped.warning, /120 samples.*No step is trained, .* raise validation\.patience above 1;/);
+    const larger = { numSamples: 120, patience: 1 };
+    const advice = /No step is trained, .* raise validation\.patience above 1;/;
+    assert.match(await refusalOf(jobOf('other', 'first', 9, larger)), advice);
 
-    const patient = await run(jobOf('patient', 'stopped', 9, { numSamples: 120, patience: 2 }));
+    // The job itself may restart on the new data. The 24 samples of its six steps become position 262 of 120 samples,
+    // where no validation is due.
+    const weights = weightsOf('first');
+    const restart = { ...jobOf('first', undefined, 9, larger), attempt: 2 };
+    const stopped = await run(restart);
+    assert.deepEqual([stopped.steps, weightsOf('first')], [6, weights]);
+    assert.match(stopped.stoppedEarly!, /has not improved since step 3/);
+    assert.match(stopped.warning, advice);
+
+    const patient = await run(jobOf('patient', 'first', 9, { numSamples: 120, patience: 2 }));
     assert.equal(patient.steps, 6 + Math.ceil((3 * 120 - 262) / 4));
   });
 

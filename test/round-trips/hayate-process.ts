@@ -86,8 +86,6 @@ async function job(request: JobRequest): Promise<JobResult> {
   if (termination !== undefined) throw new Error(termination.message);
 
   const report = finalReport.parse(JSON.parse(readFileSync(join(folder, 'reports/0.json'), 'utf8')));
-  const failedExport = report.warnings?.find(({ reason }) => reason === 'ExportFailed');
-  if (failedExport !== undefined) throw new Error(failedExport.message);
   return {
     initialLoss: losses[0]!,
     finalLoss: report.validation!.metrics['loss']!,

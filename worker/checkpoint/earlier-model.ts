@@ -89,7 +89,7 @@ export async function resultOf(directory: string, jobUid: string, storage: Stora
     const report = await readFinalReport(attemptPath, storage);
     if (report === undefined) continue;
     const finishedMs = (await modifiedMs(joinLocation(attemptPath, resultName), storage)) ?? 0;
-    return { hasModel: report.model !== undefined, finishedMs };
+    return { hasModel: report.model !== undefined, steps: report.steps, finishedMs };
   }
   return undefined;
 }

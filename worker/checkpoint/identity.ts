@@ -184,6 +184,7 @@ export interface Resumption {
   /** Set if the best validation result must be reset. The text says what has changed. */
   bestReset?: string;
   decayShift: number;
+  hasOtherTrainingData: boolean;
   /**
    * Set if the training data or the program has changed. It is the `reason` of one of the `warnings`. The caller
    * appends advice to that warning on how to start a new job instead of resuming.
@@ -277,6 +278,7 @@ export function planResume(
     ],
     ...(bestReset !== undefined && { bestReset }),
     decayShift: decay.shift,
+    hasOtherTrainingData: isChanged('training'),
     ...(isChanged('training') && { newStageWarning: 'DatasetChanged' }),
     ...(files.length > 0 && { newStageWarning: 'SettingsChanged' }),
   };

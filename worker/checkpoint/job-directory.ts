@@ -10,7 +10,8 @@ import { removeOrphans } from './shard-files.ts';
  *   job.json                       identifies the job, for users and for resumeFrom
  *   frozen-<digest>.safetensors    frozen weights not found in the base model's files; shared by all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
- *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts)
+ *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts), until the job succeeds
+ *   report.html                    the training report with the sample completions, which quote the data
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/best.keep            if present, later attempts do not remove best.safetensors
@@ -46,6 +47,7 @@ export function attemptDirectory(location: AttemptLocation): string {
 }
 
 export const jobFileName = 'job.json';
+export const privatePageName = 'report.html';
 export const resultName = 'result.json';
 export const bestName = 'best.safetensors';
 export const keptBestName = 'best.keep';

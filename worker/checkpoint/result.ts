@@ -18,8 +18,8 @@ const resultSchema = outcome.extend({
  * Redacts secrets from a final report. The model's location is not redacted, because `hayate export` needs the exact
  * URL. Redaction could damage that URL: the name of an S3 bucket is often the same string as the S3 access key.
  */
-export function redactedReport({ model, ...rest }: FinalReport): FinalReport {
-  return { ...new Redactor(process.env).value(rest), ...(model !== undefined && { model }) };
+export function redactedReport({ model, privatePage, ...rest }: FinalReport): FinalReport {
+  return { ...new Redactor(process.env).value(rest), ...(model && { model }), ...(privatePage && { privatePage }) };
 }
 
 export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {
@@ -43,8 +43,8 @@ export async function readResult(
 export async function readFinalReport(
   directory: string,
   storage: Storage,
-): Promise<Pick<FinalReport, 'model'> | undefined> {
-  // Parse only `final.model`, because another version of Hayate may have written other fields in another format.
-  const schema = z.object({ final: finalReport.pick({ model: true }) });
+): Promise<Pick<FinalReport, 'model' | 'steps'> | undefined> {
+  // Parse only these fields, because another version of Hayate may have written the others in another format.
+  const schema = z.object({ final: finalReport.pick({ model: true, steps: true }) });
   return (await readJson(joinLocation(directory, resultName), schema, storage))?.final;
 }

@@ -1,12 +1,13 @@
-import { join } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { resultOf } from '../checkpoint/earlier-model.ts';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { isS3, joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import type { FileAccess } from '../io/storage/storage.ts';
 import { StorageError } from '../io/storage/storage-error.ts';
-import { isClassifier } from '../models/export/model-card.ts';
+import { lostInAdapter } from '../models/export/adapter-limits.ts';
 import { pageName } from '../models/export/page/page.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../models/export/write-model.ts';
 import { type CheckpointModel, readModel, UnusableCheckpointError } from '../models/files/read-model.ts';
@@ -97,15 +98,26 @@ export function describeExport(
   return exportsAdapter(pretrained) && !merge ? 'LoRA adapter' : 'merged model';
 }
 
-/** Whether an export is a classifier's adapter. transformers does not read the class names of an adapter. */
-export function isClassifierAdapter(...[model, options]: Parameters<typeof describeExport>): boolean {
-  return describeExport(model, options) === 'LoRA adapter' && isClassifier(model.layers.pretrained!);
+/** Lists what an export would lose because it is an adapter. Empty if it loses nothing, or is no adapter. */
+export function lostInExport(...[model, options]: Parameters<typeof describeExport>): string[] {
+  const isAdapter = describeExport(model, options) === 'LoRA adapter';
+  return isAdapter ? lostInAdapter(model.layers.pretrained!, model.history) : [];
+}
+
+/** The last step of the job that has written the checkpoint `file`, if that job has succeeded. Throws StorageError. */
+export async function finalStepOf(file: string): Promise<number | undefined> {
+  const attemptDirectory = dirname(file);
+  if (!/^\d+$/.test(basename(attemptDirectory))) return undefined;
+  const jobDirectory = dirname(attemptDirectory);
+  return (await resultOf(dirname(jobDirectory), basename(jobDirectory), defaultStorage))?.steps;
 }
 
 export function jobsAt(location: string): Promise<StoredJob[]> {
   return locateJobs(location, defaultStorage);
 }
 
-export function reportUrl(directory: string): string {
-  return isS3(directory) ? joinLocation(directory, pageName) : pathToFileURL(join(directory, pageName)).href;
+/** The URL of a job's training report. It prefers the page with the sample completions, if the job has one. */
+export function reportUrl(modelDirectory: string, privatePage?: string): string {
+  const page = privatePage ?? joinLocation(modelDirectory, pageName);
+  return isS3(page) ? page : pathToFileURL(page).href;
 }

@@ -202,6 +202,8 @@ export interface PretrainedInfo {
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Whether an export stops at other tokens than the base model, for example at the end of a chat's turn. */
   hasOwnStopTokens?: boolean;
+  /** The settings of `config` that the base model's config.json does not have. Checkpoints of 0.7.0 lack the field. */
+  overriddenSettings?: readonly string[] | undefined;
   frozenEndToken?: FrozenEndToken | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;

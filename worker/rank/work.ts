@@ -20,6 +20,7 @@ import type { EarlyBuild } from './start/early-build.ts';
 import { answersOf, localRank0, remoteRank0 } from './start/rank0.ts';
 import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
+import { retryExport } from './state/export-retries.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
@@ -92,7 +93,7 @@ export async function work(
     const agreed = await failure.race(rendezvous(attempt, { group, backend, build: built, saver, probed, pretrained }));
 
     const trained = await train(attempt, group, agreed, rank0);
-    return await finish(attempt, group, agreed, trained, gracePeriodEnd);
+    return await finish(attempt, group, agreed, trained, { tokens, gracePeriodEnd });
   } catch (error) {
     const cause = await abortGroup(attempt, group, error);
     unwind.defer(() => backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
@@ -292,7 +293,7 @@ async function finish(
   { member }: Group,
   agreed: RendezvousResult,
   { finished: { state, stopped }, weightsDigest }: TrainResult,
-  gracePeriodEnd: Promise<void>,
+  { tokens, gracePeriodEnd }: { tokens: JobTokens; gracePeriodEnd: Promise<void> },
 ): Promise<Termination | undefined> {
   const { config, log, telemetry, failure } = attempt;
   const { outcome, isFinished, saver, shards } = agreed;
@@ -317,6 +318,7 @@ async function finish(
   }
 
   if (attempt.stop !== undefined && stopped) return stopTermination(attempt, attempt.stop, state.step);
+  if (config.rank === 0 && saver !== undefined) await deleteTokens(attempt, tokens);
   const ended = await telemetry.report();
   if (outcome === undefined && config.rank === 0)
     await saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));
@@ -325,21 +327,29 @@ async function finish(
   return undefined;
 }
 
-/** Exports the trained model. A failure only causes a warning, because the last checkpoint also contains the model. */
+/** Exports the trained model. Throws WorkerError or StorageError. */
 async function exportModel(
-  { config, telemetry }: Attempt,
+  { config, telemetry, log, stopping }: Attempt,
   { saver, built }: RendezvousResult,
   state: TrainingState,
 ): Promise<void> {
-  try {
-    const warning = await saver?.settle(state, telemetry.history, built.savesBest === true);
+  if (saver === undefined) return;
+  const write = async () => {
+    const warning = await saver.settle(state, telemetry.history, built.savesBest === true);
     if (warning !== undefined) telemetry.warn(warning);
     const onProgress = (progress: Transfer) => telemetry.downloading({ ...progress, kind: 'export' });
-    telemetry.exported(await saver?.writeModel(config.job, state, telemetry.history, onProgress));
-  } catch (error) {
-    const advice = 'run hayate export to create the model from the last checkpoint';
-    telemetry.warn({ reason: 'ExportFailed', message: `${(error as Error).message}; ${advice}` });
-  }
+    return await saver.writeModel(config.job, state, telemetry.history, onProgress);
+  };
+  const onRetry = (message: string) => log.warn(message);
+  telemetry.exported(await retryExport(write, { jobName: config.job.name, step: state.step, stopping, onRetry }));
+}
+
+/** The job has its model by now, so a storage that refuses the deletion does not fail it. */
+async function deleteTokens({ telemetry }: Attempt, tokens: JobTokens): Promise<void> {
+  await tokens.deleteStored().catch(({ message }: Error) => {
+    const advice = 'The data can be decoded from the tokens, so delete that directory yourself';
+    telemetry.warn({ reason: 'TokensNotDeleted', message: `${message}. ${advice}` });
+  });
 }
 
 function stopTermination({ stopping, config }: Context, stop: Stop, step: number): Termination {

@@ -8,6 +8,7 @@ HayateJobFailed: |-
   persistent storage, omit `checkpoint.resumeFrom`. The new job would otherwise fail with `NothingToResume`.
 
   - `MaxRestartsReached`: see HayateJobRestartingFrequently.
+  - `NoVolume`: the job has no storage for its model.
   - `FailurePolicy`: the message names the rule that failed the job.
   - `DependencyFailed`: a job that it depends on has failed.
   - `DeadlineExceeded`: raise the `activeDeadlineSeconds` that the message names.

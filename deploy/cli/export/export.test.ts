@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
 import {
   lutimesSync,
   mkdirSync,
@@ -12,6 +13,8 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
@@ -104,17 +107,119 @@ describe('hayate export', () => {
       );
     });
 
-    it('skips a later run without a checkpoint, and says so', async () => {
+    /** Adds a run of vgg that is later than the one with the checkpoint. `report` is its final report. */
+    function addLaterRun(report?: object): void {
       const run = join(root, '.hayate/runs/run-2');
       mkdirSync(join(run, 'work/default'), { recursive: true });
       symlinkSync('../../volume', join(run, 'volume'));
       symlinkSync('../.uid/uid-b', join(run, 'work/default/vgg'));
       lutimesSync(join(root, '.hayate/work/default/vgg'), 1, 1);
-      await exportModels(request, { ...terminal, writeError: (text) => void written.push(text) }, signal, {});
-      assert.deepEqual(written, [
-        'vgg: warning: its latest run, .hayate/runs/run-2, has no checkpoint; using .hayate instead\n',
-        'vgg: 1 weight after 7 steps, in vgg\n',
-      ]);
+      if (report) writeFileSync(put('.hayate/runs/run-2/work/.uid/uid-b/reports/0.json'), JSON.stringify(report));
+    }
+
+    it('takes an earlier run than one that has failed only if that run is named', async () => {
+      addLaterRun();
+      await assert.rejects(
+        exportModels(request, terminal, signal, {}),
+        /latest run of vgg, .hayate\/runs\/run-2, has no checkpoint; .*: npx hayate export \.hayate$/,
+      );
+      await exportModels({ ...request, source: '.hayate' }, terminal, signal, {});
+      assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
+    });
+
+    it('does not count a later run that has only evaluated', async () => {
+      addLaterRun({ steps: 0 });
+      await exportModels(request, terminal, signal, {});
+      assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
+    });
+
+    it('takes an earlier step of a job that has succeeded only if that step is named', async () => {
+      writeFileSync(put('.hayate/volume/checkpoints/uid-a/2/result.json'), JSON.stringify({ final: { steps: 9 } }));
+      for (const source of ['vgg', '.hayate/volume/checkpoints/uid-a'])
+        await assert.rejects(
+          exportModels({ ...request, source }, terminal, signal, {}),
+          /has succeeded after step 9, but the checkpoint of that step is missing; .* add --step 7$/,
+        );
+      await exportModels({ ...request, step: 7 }, terminal, signal, {});
+      assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
+    });
+
+    it('refuses an output that is a URL, but not of S3', async () => {
+      for (const output of ['gs://bucket/models', 'https://example.com/models', 's3:/bucket', 's3://'])
+        await assert.rejects(exportModels({ ...request, output }, terminal, signal, {}), /a path or s3:\/\/BUCKET/);
+      assert.deepEqual(readdirSync(root), ['.hayate']);
+    });
+
+    it('refuses --adapter for a model without one', async () => {
+      await assert.rejects(exportModels({ ...request, adapter: true }, terminal, signal, {}), /has no LoRA adapter/);
+    });
+
+    describe('that the cluster has too', () => {
+      const inAnHour = new Date(Date.now() + 3_600_000).toISOString();
+      const newer = { metadata: { uid: 'uid-c', creationTimestamp: inAnHour }, spec: { training: { steps: 5 } } };
+
+      /** Exports vgg beside a cluster that answers with `job`, or never. Returns the error and the requests. */
+      async function exportBeside(job: object | undefined, { cluster = 'lab', user = {}, status = 200 } = {}) {
+        const requests: string[] = [];
+        const server = createServer(({ url }, response) => {
+          requests.push(url!);
+          if (job !== undefined) response.writeHead(status).end(JSON.stringify(job));
+        });
+        await once(server.listen(0, '127.0.0.1'), 'listening');
+        const kubeconfig = {
+          'current-context': 'lab',
+          clusters: [
+            { name: cluster, cluster: { server: `http://127.0.0.1:${(server.address() as AddressInfo).port}` } },
+          ],
+          users: [{ name: 'me', user }],
+          contexts: [{ name: 'lab', context: { cluster, user: 'me', namespace: 'team' } }],
+        };
+        writeFileSync(put('kubeconfig'), JSON.stringify(kubeconfig));
+        const env = { KUBECONFIG: join(root, 'kubeconfig') };
+        const exporting = exportModels({ ...request, overwrite: true }, { ...terminal, random: () => 0 }, signal, env);
+        const error = await exporting.then(
+          () => undefined,
+          ({ message }: Error) => message,
+        );
+        server.close();
+        server.closeAllConnections();
+        return { error, requests };
+      }
+
+      it("is refused if the cluster's job is newer, with the command for each", async () => {
+        const { error, requests } = await exportBeside(newer);
+        assert.deepEqual(requests, ['/apis/hayate.dev/v1alpha1/namespaces/team/trainingjobs/vgg']);
+        assert.match(
+          error!,
+          /job +npx hayate export vgg --context lab --namespace team\n.* +npx hayate export \.hayate$/,
+        );
+        assert.deepEqual(written, []);
+      });
+
+      it("is exported if the cluster's job is older, is the same job, or only evaluates", async () => {
+        for (const job of [
+          { ...newer, metadata: { uid: 'uid-c', creationTimestamp: '2020-01-01T00:00:00Z' } },
+          { ...newer, metadata: { uid: 'uid-a', creationTimestamp: inAnHour } },
+          { ...newer, spec: { training: { steps: 0 } } },
+        ])
+          assert.equal((await exportBeside(job)).error, undefined);
+      });
+
+      it('is exported without a request if that is a cluster of hayate up', async () => {
+        assert.deepEqual(await exportBeside(newer, { cluster: 'hayate' }), { error: undefined, requests: [] });
+      });
+
+      it('is exported if the cluster refuses the user, never answers, or waits for a login @integration', async () => {
+        assert.equal((await exportBeside({}, { status: 401 })).error, undefined);
+        const args = ['--eval', 'setTimeout(() => {}, 60_000)'];
+        const exec = { apiVersion: 'client.authentication.k8s.io/v1', command: process.execPath, args };
+        for (const user of [{}, { exec }]) {
+          const startMs = performance.now();
+          assert.equal((await exportBeside(undefined, { user })).error, undefined);
+          // The client's own timeouts are 30 s and longer. The margin is for a busy machine.
+          assert.ok(performance.now() - startMs < 10_000);
+        }
+      });
     });
 
     it('fails for a job without a checkpoint, although another job of its run has one', async () => {
@@ -150,13 +255,15 @@ describe('hayate export', () => {
         terminal.writeError = (text) => void warnings.push(text);
       });
 
-      it('exports the previous one, and says so', async () => {
+      it('exports the previous one only if it is named', async () => {
         truncateSync(await putCheckpoint(9, 2), 100);
         const file = await putCheckpoint(8, elements);
         writeFileSync(file, readFileSync(file).fill(1, readFileSync(file).length - 1));
-        await exportModels(request, terminal, signal, {});
-        assert.match(warnings[0]!, /^vgg: warning: .*step-9.safetensors is unusable: truncated.*; using .*step-8/);
-        assert.match(warnings[1]!, /step-8.safetensors is unusable: checksum mismatch in tensor w; using .*step-7/);
+        const exporting = (step?: number) => exportModels({ ...request, ...(step && { step }) }, terminal, signal, {});
+        await assert.rejects(exporting(), /step-9.safetensors is unusable: truncated.*; .* add --step 8$/);
+        await assert.rejects(exporting(8), /step-8.safetensors is unusable: checksum mismatch in tensor w/);
+        assert.deepEqual([written, readdirSync(root)], [[], ['.hayate']]);
+        await exporting(7);
         assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
       });
 
@@ -303,6 +410,19 @@ describe('hayate export', () => {
       readFileSync(join(root, 'model.safetensors')).subarray(-data.byteLength).equals(Buffer.from(data.buffer)),
     );
     assert.ok(bytes < data.byteLength + 4000, `${bytes} bytes`);
+  });
+
+  it('refuses a volume that lacks the last step of a job that has succeeded, unless a step is named @linux', async () => {
+    const run = async ([command, ...args]: readonly string[]) => execFileSync(command!, args, { stdio: 'pipe' });
+    const stale = put('u/1/step-2.safetensors');
+    put('u/1/best.safetensors');
+    const status = { phase: 'Succeeded', progress: { step: 4 } };
+    const job = { ...jobWith({ directory: root }), status } as TrainingJob;
+    for (const selector of [undefined, 'best'] as const)
+      await assert.rejects(findOnVolume(run, job, selector), /succeeded after step 4, .* add --step 2$/);
+    assert.deepEqual((await findOnVolume(run, job, 2)).files, [stale]);
+    const final = put('u/2/step-4.safetensors');
+    assert.equal((await findOnVolume(run, job, undefined)).files[0], final);
   });
 
   it('says that a job has no checkpoint if it has not created its directory yet @linux', async () => {

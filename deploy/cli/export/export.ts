@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
-import { basename, join, resolve } from 'node:path';
-import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { basename, resolve } from 'node:path';
+import { isS3Url, isUnsupportedUrl } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
@@ -14,13 +14,15 @@ import { formatCount } from '@hayate/worker/format.ts';
 import {
   describeExport,
   exportModel,
-  isClassifierAdapter,
+  finalStepOf,
   isDamaged,
   isStored,
   jobsAt,
   loadModel,
+  lostInExport,
+  stepOf,
 } from '@hayate/worker/inspect/model.ts';
-import { type CommandOf, defaultDirectory } from '../command.ts';
+import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
@@ -31,20 +33,20 @@ import {
   type CheckpointSelector,
   type FoundCheckpoint,
   findCheckpoints,
-  hasCheckpoints,
   noCheckpoint,
-  runsOf,
+  requireFinalStep,
   selectCheckpoints,
 } from './find.ts';
-import { findOnVolume, openVolume, type Run } from './from-cluster.ts';
+import { findOnVolume, openVolume, type Run, requiredStepOf } from './from-cluster.ts';
+import { type Lookup, localRunOf } from './local-run.ts';
 import { withoutReaderAdvice } from './reader-pod.ts';
 
 /** What to export from: a local run, a checkpoint directory, a checkpoint file, or the name of a job. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
 
 /**
- * Exports the trained models of a local run or of a job on a cluster. If `signal` aborts, deletes the reader pod and
- * the files of the unfinished export, and throws.
+ * Exports the trained models of a local run or of a job on a cluster. If `signal` aborts, deletes the reader pod,
+ * leaves the directory of the unfinished export as it was, and throws.
  * @returns the exit status
  */
 export async function exportModels(
@@ -53,49 +55,90 @@ export async function exportModels(
   signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ): Promise<number> {
-  const selector = request.best ? 'best' : request.step;
-  for await (const checkpoints of checkpointsOf(request, selector, terminal, signal, env)) {
-    const { job } = checkpoints;
-    const directory = join(resolve(terminal.cwd, request.output), job);
-    const shown = displayPath(directory, terminal.cwd);
-    // Once this export has written a file, allow overwriting. If the checkpoint turns out to be damaged, the export is
-    // retried with an older checkpoint and must replace that file.
-    let mayReplace = request.overwrite;
-    const beforeReplacing = (names: readonly string[]) => {
-      if (mayReplace) return;
-      const advice = 'add --overwrite to replace them, or choose another directory with --output';
-      throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
-    };
-    const onFile = () => {
-      mayReplace = true;
-    };
-    const onDownload = progressLines(job, terminal);
-    const onProgress = (bytes: number, totalBytes: number) => onDownload({ kind: 'export', bytes, totalBytes });
-    const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
-    const load = (file: string) => unlessAborted(checkpoints.load(file, base), signal);
-    const { step, model } = await withNewestIntact({ ...checkpoints, load }, selector, terminal, ({ model }) => {
-      const { format, dtype, merge } = request;
-      const options = { dtype, merge, beforeReplacing, onFile, onDownload, onProgress, signal, setting: '--output' };
-      return exportModel(directory, model, format, options).catch((error: unknown) => {
-        if (signal.aborted) terminal.writeError(`${job}: ${interruptionNotice(shown, request)}\n`);
-        throw error;
-      });
-    });
-    const exported = describeExport(model, request) ?? formatCount(model.layers.weights.length, 'weight');
-    terminal.write(`${job}: ${exported} after ${formatCount(step, 'step')}, in ${shown}\n`);
-    if (isClassifierAdapter(model, request))
-      terminal.writeError(
-        `${job}: warning: a transformers pipeline gives an adapter the base model's class names; add --merge\n`,
-      );
-    const reason = whyBaseIsUnused(model, request);
-    if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
+  const { output, best, step } = request;
+  if (isUnsupportedUrl(output)) {
+    const advice = 'it must be a path or s3://BUCKET/PREFIX; for another service, export to a folder and upload that';
+    throw new CommandError('BadInput', `--output is ${output}, but ${advice}`);
   }
+  const selector = best ? 'best' : step;
+  for await (const checkpoints of checkpointsOf(request, selector, { command: 'export', terminal, signal, env }))
+    await exportNewest(checkpoints, selector, request, terminal, signal);
   return 0;
 }
 
-function interruptionNotice(directory: string, { overwrite }: CommandOf<'export'>): string {
-  const removed = `interrupted; the files that this export had written to ${directory} were removed`;
-  return overwrite ? `${removed}, and an earlier export there may now be incomplete` : removed;
+/** Exports the first of the checkpoints. It never falls back on another, which would be another model. */
+async function exportNewest(
+  checkpoints: Checkpoints,
+  selector: CheckpointSelector,
+  request: CommandOf<'export'>,
+  terminal: Terminal,
+  signal: AbortSignal,
+): Promise<void> {
+  const { job } = checkpoints;
+  const file = checkpoints.files[0]!;
+  const { output } = request;
+  const directory = isS3Url(output) ? `${output.replace(/\/$/, '')}/${job}` : resolve(terminal.cwd, output, job);
+  const shown = displayPath(directory, terminal.cwd);
+  const beforeReplacing = (names: readonly string[]) => {
+    if (request.overwrite) return;
+    const advice = 'add --overwrite to replace them, or choose another directory with --output';
+    throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
+  };
+  const onDownload = progressLines(job, terminal);
+  const onProgress = (bytes: number, totalBytes: number) => onDownload({ kind: 'export', bytes, totalBytes });
+  const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
+
+  const { step, model } = await unlessAborted(checkpoints.load(file, base), signal).catch((error: unknown) => {
+    throw withAdviceOnDamage(error, checkpoints, selector);
+  });
+  const { format, dtype } = request;
+  const merge = await unlessAborted(shouldMerge(job, model, request, terminal), signal);
+  try {
+    const options = { dtype, merge, beforeReplacing, onDownload, onProgress, signal, setting: '--output' };
+    await exportModel(directory, model, format, options);
+  } catch (error) {
+    if (signal.aborted) terminal.writeError(`${job}: interrupted; nothing in ${shown} has changed\n`);
+    if (signal.aborted || (await checkpoints.isStored(file).catch(() => true)))
+      throw withAdviceOnDamage(error, checkpoints, selector);
+    const advice = 'suspend the job or raise checkpoint.keep, and export again';
+    throw new CommandError('BadInput', `${file} was deleted during the export; ${advice}`, error);
+  }
+  const exported = describeExport(model, { format, merge });
+  const weights = exported ?? formatCount(model.layers.weights.length, 'weight');
+  terminal.write(`${job}: ${weights} after ${formatCount(step, 'step')}, in ${shown}\n`);
+  const reason = request.baseModel === undefined ? undefined : whyBaseIsUnused(model, exported);
+  if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
+}
+
+/**
+ * Whether to merge a LoRA adapter. By default, it is merged if it would not behave like the job's model in PEFT.
+ * @throws CommandError if `--adapter` cannot be obeyed, or if the default merge lacks the base model
+ */
+async function shouldMerge(job: string, model: Model, request: CommandOf<'export'>, terminal: Terminal) {
+  if (request.adapter && describeExport(model, {}) !== 'LoRA adapter')
+    throw new CommandError('BadInput', `job ${job} has no LoRA adapter for a pretrained model; omit --adapter`);
+  const lost = request.adapter ? [] : lostInExport(model, request);
+  if (lost.length === 0) return request.merge;
+  const why = `an adapter cannot carry ${lost.join(' and ')}`;
+  terminal.write(`${job}: merging the adapter into its base model, because ${why}; --adapter exports it as it is\n`);
+  await model.base?.open().catch((error: Error) => {
+    const advice = 'To export only the adapter, which needs no base model, add --adapter';
+    throw new CommandError('BadInput', `${error.message}. ${advice}`, error);
+  });
+  return true;
+}
+
+/** If `error` says that the first of `files` is damaged, adds how to ask for another checkpoint. */
+function withAdviceOnDamage(error: unknown, { files }: Checkpoints, selector: CheckpointSelector): unknown {
+  if (!isDamaged(error)) return error;
+  const older = files.map(stepOf).find((step) => step !== stepOf(files[0]!));
+  let advice = 'omit --step to export the latest checkpoint';
+  if (selector === 'best') advice = 'try again if the job has just replaced it, or omit --best';
+  if (selector === undefined) {
+    advice = 'if the job has succeeded, its final model is also in models/ of its checkpoint.directory';
+    if (older !== undefined) advice += `; to export an older checkpoint instead, add --step ${older}`;
+  }
+  return new CommandError('BadInput', `${error.message}; ${advice}`, error);
 }
 
 const progressEveryMs = 5000;
@@ -112,12 +155,11 @@ function progressLines(job: string, terminal: Terminal): (transfer: Transfer) =>
   };
 }
 
-/** Why the export ignored `--base-model`. Undefined if the option is absent or was used. */
-function whyBaseIsUnused(model: Model['model'], request: CommandOf<'export'>): string | undefined {
-  if (request.baseModel === undefined) return undefined;
-  const readsBase = describeExport(model, request) === undefined ? model.base?.tensors.length : model.base;
+/** Why an export did not read the base model. Undefined if it did. */
+function whyBaseIsUnused(model: Model, exported: ReturnType<typeof describeExport>): string | undefined {
+  const readsBase = exported === undefined ? model.base?.tensors.length : model.base;
   if (!readsBase) return 'the checkpoint has all its weights';
-  const isAdapter = describeExport(model, request) === 'LoRA adapter';
+  const isAdapter = exported === 'LoRA adapter';
   return isAdapter ? 'only the adapter was exported; use --merge to export the whole model' : undefined;
 }
 
@@ -129,95 +171,69 @@ function baseLocation(given: string | undefined, { cwd }: Terminal) {
   return { name: isS3Url(given) || isOnHub ? given : folder };
 }
 
+/** Yields the newest intact model of each job. `hayate explain` reads only recorded steps, so any will do. */
 export async function* modelsOf(request: Source, terminal: Terminal, signal: AbortSignal, env: NodeJS.ProcessEnv) {
-  for await (const checkpoints of checkpointsOf(request, undefined, terminal, signal, env)) {
-    const loading = withNewestIntact(checkpoints, undefined, terminal, async () => {});
-    yield { job: checkpoints.job, ...(await unlessAborted(loading, signal)) };
-  }
+  for await (const checkpoints of checkpointsOf(request, undefined, { command: 'explain', terminal, signal, env }))
+    yield { job: checkpoints.job, ...(await unlessAborted(newestIntact(checkpoints, terminal), signal)) };
 }
 
-type Model = Awaited<ReturnType<typeof loadModel>>;
+type Model = Awaited<ReturnType<typeof loadModel>>['model'];
 
 interface Checkpoints extends FoundCheckpoint {
   load: typeof loadModel;
   isStored: (file: string) => Promise<boolean>;
 }
 
-/** Passes the newest checkpoint to `use`. If a checkpoint is damaged, warns and tries the next older checkpoint. */
-async function withNewestIntact(
-  checkpoints: Checkpoints,
-  selector: CheckpointSelector,
-  terminal: Terminal,
-  use: (model: Model) => Promise<void>,
-): Promise<Model> {
+async function newestIntact(checkpoints: Checkpoints, terminal: Terminal): ReturnType<typeof loadModel> {
   const [file, ...earlier] = checkpoints.files as [string, ...string[]];
-  let model: Model | undefined;
   try {
-    model = await checkpoints.load(file);
-    await use(model);
-    return model;
+    return await checkpoints.load(file);
   } catch (error) {
-    if (model !== undefined && !(await checkpoints.isStored(file).catch(() => true))) {
-      const advice = 'suspend the job or raise checkpoint.keep, and export again with --overwrite';
-      throw new CommandError('BadInput', `${file} was deleted during the export; ${advice}`, error);
-    }
-    if (!isDamaged(error)) throw error;
-    if (earlier.length === 0) {
-      if (selector === undefined) throw error;
-      const retry = selector === 'best' ? 'try again if the job has just replaced it, or omit --best' : 'omit --step';
-      const advice = `${retry} to export the newest intact checkpoint`;
-      throw new CommandError('BadInput', `${error.message}; ${advice}`, error);
-    }
+    if (!isDamaged(error) || earlier.length === 0) throw error;
     terminal.writeError(`${checkpoints.job}: warning: ${error.message}; using ${earlier[0]} instead\n`);
-    return await withNewestIntact({ ...checkpoints, files: earlier }, selector, terminal, use);
+    return await newestIntact({ ...checkpoints, files: earlier }, terminal);
   }
 }
 
 /**
  * Yields the checkpoints of one job at a time. The caller must finish reading them before it advances the generator.
  */
-async function* checkpointsOf(
-  request: Source,
-  step: CheckpointSelector,
-  terminal: Terminal,
-  signal: AbortSignal,
-  env: NodeJS.ProcessEnv,
-): AsyncGenerator<Checkpoints> {
+async function* checkpointsOf(request: Source, step: CheckpointSelector, lookup: Lookup): AsyncGenerator<Checkpoints> {
   const { source, context, namespace } = request;
+  const { command, signal } = lookup;
   const isNamed = !/[./]/.test(source); // Job names contain no slashes or dots, so a source with either is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
-  const localPath = isNamed && !isOnCluster ? latestTrainedRun(source, terminal) : source;
-  if (isNamed && (isOnCluster || localPath === undefined)) {
-    for await (const found of fromCluster(request, step, terminal, signal, env)) yield { job: source, ...found };
+  const localRun = isNamed && !isOnCluster ? await localRunOf(source, lookup) : undefined;
+  if (isNamed && localRun === undefined) {
+    for await (const found of fromCluster(request, step, lookup)) yield { job: source, ...found };
     return;
   }
   const found = isS3Url(source)
     ? await unlessAborted(findInS3(source, step, namespace), signal)
-    : findCheckpoints(localPath ?? source, step, isNamed ? source : undefined);
-  for (const { job, files } of found) yield { job, ...(await unlessAborted(inStorage(job, files, step), signal)) };
+    : findCheckpoints(localRun ?? source, step, isNamed ? source : undefined);
+  const wantsFinal = command === 'export' && step === undefined && !source.endsWith('.safetensors');
+  for (const { job, files } of found) {
+    const stored = await unlessAborted(inStorage(job, files, step), signal);
+    if (wantsFinal)
+      requireFinalStep(`job ${job}`, stored.files, await unlessAborted(finalStepOf(stored.files[0]!), signal));
+    yield { job, ...stored };
+  }
 }
 
-/** Finds the job's newest local run that has a checkpoint. If no run has a checkpoint, returns the newest run. */
-function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
-  const runs = runsOf(job, join(terminal.cwd, defaultDirectory));
-  const [latest] = runs;
-  const trained = runs.find((run) => hasCheckpoints(job, run));
-  if (trained === undefined || trained === latest) return latest;
-  const skipped = displayPath(latest!, terminal.cwd);
-  const used = displayPath(trained, terminal.cwd);
-  terminal.writeError(`${job}: warning: its latest run, ${skipped}, has no checkpoint; using ${used} instead\n`);
-  return trained;
-}
-
-/** @param locations checkpoint files, or the directory of one job in S3 */
+/**
+ * @param locations checkpoint files, or the directory of one job in S3
+ * @param finalStep see {@link requireFinalStep}
+ */
 async function inStorage(
   job: string,
   locations: string[],
   step: CheckpointSelector,
+  finalStep?: number,
 ): Promise<Omit<Checkpoints, 'job'>> {
   const [first] = locations as [string];
   if (first.endsWith('.safetensors') || !isS3Url(first)) return { files: locations, load: loadModel, isStored };
   const all = (await jobsAt(first)).flatMap(({ files }) => files);
+  requireFinalStep(`job ${job} in ${first}`, all, finalStep);
   const files = selectCheckpoints(all, step);
   if (files.length === 0) throw noCheckpoint(`job ${job} in ${first}`, all, step);
   return { files, load: loadModel, isStored };
@@ -235,9 +251,7 @@ function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | un
 async function* fromCluster(
   { source, ...request }: Source,
   step: CheckpointSelector,
-  terminal: Terminal,
-  signal: AbortSignal,
-  env: NodeJS.ProcessEnv,
+  { terminal, signal, env }: Lookup,
 ) {
   const access = clusterFor(source, env, request.context);
   const namespace = request.namespace ?? access.namespace ?? 'default';
@@ -264,19 +278,24 @@ async function* fromCluster(
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) {
-      yield await unlessAborted(inStorage(source, [`${directory}/${job.metadata.uid}`], step), signal);
+      const locations = [`${directory}/${job.metadata.uid}`];
+      yield await unlessAborted(inStorage(source, locations, step, requiredStepOf(job, step)), signal);
       return;
     }
     if (isLocalCluster(access)) {
       const advice = "pass the cluster's directory instead, as in 'hayate export .hayate'";
       throw new CommandError('BadInput', `job ${source} is on a cluster of hayate up, which has no exec; ${advice}`);
     }
-    const volume = await openVolume(job, {
-      client,
-      exec: (pod, command) => execInPod(client.login, pod, command, { signal }),
-      signal,
-      notice: (line) => terminal.writeError(`${source}: ${line}\n`),
-    }).catch(explainRead);
+    const volume = await openVolume(
+      job,
+      {
+        client,
+        exec: (pod, command) => execInPod(client.login, pod, command, { signal }),
+        signal,
+        notice: (line) => terminal.writeError(`${source}: ${line}\n`),
+      },
+      step,
+    ).catch(explainRead);
     // Explain errors in `run` itself. The caller reads most files, and its errors do not pass through this generator.
     const run: Run = (command) => volume.run(command).catch(explainRead);
     try {

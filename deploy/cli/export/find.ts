@@ -71,6 +71,25 @@ export function noCheckpoint(source: string, files: readonly string[], selector:
   return new CommandError('BadInput', `${source} has ${problem}`);
 }
 
+/**
+ * Refuses to take an earlier step for the model of a job that has succeeded.
+ * @param files all checkpoints that were found in `source`
+ * @param finalStep undefined unless the job has succeeded
+ */
+export function requireFinalStep(source: string, files: readonly string[], finalStep: number | undefined): void {
+  const [newest] = selectCheckpoints(files, undefined);
+  if (newest === undefined || !isBefore(files, finalStep)) return;
+  const problem = `${source} has succeeded after step ${finalStep}, but the checkpoint of that step is missing`;
+  const copy = 'its final model is also in models/ of its checkpoint.directory';
+  const advice = `to export an older checkpoint instead, add --step ${stepOf(newest)}`;
+  throw new CommandError('BadInput', `${problem}; ${copy}; ${advice}`);
+}
+
+/** Whether all checkpoints among `files` are older than `step`. False if `step` is undefined. */
+export function isBefore(files: readonly string[], step: number | undefined): boolean {
+  return step !== undefined && selectCheckpoints(files, undefined).every((file) => Number(stepOf(file)) < step);
+}
+
 /** Returns the run directories under `directory` that contain a job named `job`, newest first. */
 export function runsOf(job: string, directory: string): string[] {
   const runs = [directory, ...namesIn(join(directory, 'runs')).map((name) => join(directory, 'runs', name))];
@@ -89,7 +108,18 @@ export function hasSucceeded(namespace: string, job: string, directory: string):
   return latest !== undefined && existsSync(join(latest, 'reports/0.json'));
 }
 
-/** False if the job has only evaluated a model in this run, or has failed before its first checkpoint. */
+/** Describes the job of that name in a run directory that {@link runsOf} has returned. */
+export function jobInRun(job: string, run: string) {
+  const { work } = runDirectory(run);
+  const links = namesIn(work).flatMap((namespace) => {
+    const link = join(work, namespace, job);
+    const createdMs = lstatSync(link, { throwIfNoEntry: false })?.mtimeMs;
+    return createdMs === undefined ? [] : [{ namespace, link, createdMs }];
+  });
+  const { namespace, link, createdMs } = links.toSorted((a, b) => b.createdMs - a.createdMs)[0]!;
+  return { run, namespace, createdMs, uid: targetOf(link), hasOnlyEvaluated: finalReportIn(link)?.steps === 0 };
+}
+
 export function hasCheckpoints(job: string, run: string): boolean {
   return jobsOf(run).some((each) => each.job === job && (each.url !== undefined || each.checkpoints.length > 0));
 }
@@ -114,8 +144,13 @@ function checkpointsBelow(directory: string, uid?: string): string[] {
 
 /** Returns the S3 checkpoint directory of a finished local job, derived from the model's URL in its final report. */
 function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
-  const report = finalReport.safeParse(parseOptional(readOptional(join(workDirectory, 'reports/0.json')))).data;
+  const report = finalReportIn(workDirectory);
   return /^(s3:\/\/.+\/)models\/[^/]+\/[^/]+$/.exec(report?.model ?? '')?.[1]?.concat(uid);
+}
+
+function finalReportIn(workDirectory: string) {
+  const text = readOptional(join(workDirectory, 'reports/0.json'));
+  return finalReport.pick({ model: true, steps: true }).safeParse(parseOptional(text)).data;
 }
 
 const namesIn = (directory: string) => listOptional(directory).filter((name) => !name.startsWith('.'));

@@ -12,7 +12,7 @@ import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
-import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find.ts';
+import { type CheckpointSelector, isBefore, noCheckpoint, requireFinalStep, selectCheckpoints } from './find.ts';
 import {
   deleteReader,
   type PodAccess,
@@ -45,6 +45,7 @@ interface VolumeAccess extends PodAccess {
 export async function openVolume(
   job: TrainingJob,
   access: VolumeAccess,
+  selector?: CheckpointSelector,
 ): Promise<{ run: Run; close: () => Promise<void> }> {
   const { namespace, name } = job.metadata;
   const worker = await unlessAborted(workerOf(access.client, job), access.signal);
@@ -60,7 +61,7 @@ export async function openVolume(
   // Test the pod with an exec, because the kubelet takes seconds to report that a pod has exited.
   const isAlive = async (pod: Pod) => (await runIn(pod, ['true']).catch(ignoreExecError)) !== undefined;
   const isPersistent = checkpointsPersistent(worker, job.spec.checkpoint).status;
-  const newReader = () => startReaderWithFiles(job, worker, runIn, access);
+  const newReader = () => startReaderWithFiles(job, worker, runIn, access, selector);
   const replace = async (lost: Pod) => {
     // Delete a lost reader, which would otherwise keep the volume attached to its node.
     if (lost !== worker) await deleteReader(lost, access);
@@ -103,16 +104,19 @@ async function startReaderWithFiles(
   worker: Pod,
   runIn: (pod: Pod, command: readonly string[]) => Promise<Buffer>,
   access: PodAccess,
+  selector: CheckpointSelector,
 ): Promise<Pod> {
   const directory = jobDirectoryOf(job);
   // Rank 0 creates the directory on each node on which it starts, so look for a checkpoint if the job must have one.
+  // A node that rank 0 has left has only its earlier checkpoints.
   const pattern = job.status?.phase === 'Succeeded' ? '*.safetensors' : job.metadata.uid;
+  const finalStep = requiredStepOf(job, selector);
   const keepIfItHasFiles = async (reader: Pod): Promise<boolean> => {
     let hasFiles = false;
     try {
       // If this exec fails, keep the reader. The next command then reports the error, or replaces a lost reader.
-      const found = await hasMatch(directory, pattern, (command) => runIn(reader, command)).catch(ignoreExecError);
-      hasFiles = found ?? true;
+      const found = await matchesOf(directory, pattern, (command) => runIn(reader, command)).catch(ignoreExecError);
+      hasFiles = found === undefined || (found.length > 0 && !isBefore(found, finalStep));
       return hasFiles;
     } finally {
       if (!hasFiles) await deleteReader(reader, access);
@@ -120,10 +124,12 @@ async function startReaderWithFiles(
   };
   const missingOn = (...readers: Pod[]) => {
     const nodes = new Set(readers.map(({ spec }) => spec.nodeName));
-    return `${directory} has no checkpoint on node ${[...nodes].join(', nor on node ')}`;
+    const checkpoint = finalStep === undefined ? 'checkpoint' : `checkpoint of the final step ${finalStep}`;
+    return `${directory} has no ${checkpoint} on node ${[...nodes].join(', nor on node ')}`;
   };
+  const forOlder = finalStep === undefined ? '' : '; --step exports an older checkpoint';
   const notFound = (problem: string) =>
-    new CommandError('BadInput', `cannot read job ${job.metadata.name}: ${problem}`);
+    new CommandError('BadInput', `cannot read job ${job.metadata.name}: ${problem}${forOlder}`);
 
   const first = await startReader(readerPod(job, worker, randomSuffix()), access);
   if (await keepIfItHasFiles(first)) return first;
@@ -138,10 +144,15 @@ async function startReaderWithFiles(
   throw notFound(`${missingOn(first, second)}; ${withoutReaderAdvice}`);
 }
 
-/** Whether `directory` exists, and its own name or that of a file in it matches `pattern`. */
-async function hasMatch(directory: string, pattern: string, run: Run): Promise<boolean> {
-  const files = await run(['sh', '-c', 'test ! -d "$0" || find "$0" -name "$1"', directory, pattern]);
-  return files.length > 0;
+/** Lists the paths in `directory`, including itself, whose names match `pattern`. Empty if it does not exist. */
+async function matchesOf(directory: string, pattern: string, run: Run): Promise<string[]> {
+  const output = await run(['sh', '-c', 'test ! -d "$0" || find "$0" -name "$1"', directory, pattern]);
+  return String(output).split('\n').filter(Boolean);
+}
+
+/** The step that the storage must have reached: the last step of a job that has succeeded, unless `--step` is given. */
+export function requiredStepOf({ status }: TrainingJob, selector: CheckpointSelector): number | undefined {
+  return status?.phase === 'Succeeded' && typeof selector !== 'number' ? status.progress?.step : undefined;
 }
 
 const randomSuffix = () => randomBytes(3).toString('hex');
@@ -165,9 +176,11 @@ export async function findOnVolume(run: Run, job: TrainingJob, selector: Checkpo
   const list = async () => (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
   const all = await list().catch(async (error: unknown) => {
     // `find` fails if the job has only just started, and has not created its directory yet.
-    if (await hasMatch(directory, job.metadata.uid, run).catch(() => true)) throw error;
+    const found = await matchesOf(directory, job.metadata.uid, run).catch(() => undefined);
+    if (found?.length !== 0) throw error;
     return [];
   });
+  requireFinalStep(`job ${job.metadata.name} in ${directory}`, all, requiredStepOf(job, selector));
   const files = selectCheckpoints(all, selector);
   if (files.length === 0) throw noCheckpoint(`job ${job.metadata.name} in ${directory}`, all, selector);
   const remote: Parameters<typeof loadRemoteModel>[1] = {

@@ -317,9 +317,6 @@ export function exportCommands(name: string, source: string, report: FinalReport
   const explanation = `  (the best model, of step ${report?.best?.step}; without --best, the last, of step ${report?.steps})`;
   return [
     ...(hasEarlierBest(report) ? [`${command} --best`, explanation] : [command]),
-    ...(isAdapter && !isCausal
-      ? ["  (without --merge, a transformers pipeline has the base model's class names)"]
-      : []),
     ...(isCausal ? [`  vllm serve ./${name} --served-model-name ${name}`] : []),
   ];
 }
@@ -332,8 +329,8 @@ export function nextSteps(
   isInDefaultDirectory = true,
 ): string[] {
   const pages = results.flatMap(({ ranks }) => {
-    const model = ranks[0]?.model;
-    return model === undefined ? [] : [`  ${reportUrl(model)}`];
+    const { model, privatePage } = ranks[0] ?? {};
+    return model === undefined ? [] : [`  ${reportUrl(model, privatePage)}`];
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
   const hasCurves = results.length === 0 || results.some(({ ranks }) => ranks[0]?.steps !== 0);

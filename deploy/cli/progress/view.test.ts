@@ -384,7 +384,7 @@ describe('nextSteps', () => {
     };
     assert.match(printed(10), /npx hayate export mnist --merge --best\n.*of step 10/);
     assert.match(printed(0), /--best\n.*of step 0/);
-    assert.match(printed(30), /npx hayate export mnist --merge\n.*without --merge, .* the base model's class names/);
+    assert.match(printed(30), /npx hayate export mnist --merge\n\n/);
   });
 
   it("points TensorBoard at the shared volume for run and at the run's volume for start", () => {

@@ -3,7 +3,7 @@ import { constants, type Stats, type StatsFs } from 'node:fs';
 import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
 import path from 'node:path';
 import { enforceDeadline, withRetries } from './retry.ts';
-import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
+import { type Content, chunksOf, type Entry, type StagedFile, type Storage, type StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
 /** The system calls that {@link FileSystemStorage} uses. Tests replace them to inject faults. */
@@ -70,21 +70,21 @@ export class FileSystemStorage implements Storage {
    */
   write(file: string, content: Content): Promise<void> {
     return this.#retry(file, async () => {
-      await this.#makeDirectory(path.dirname(file));
-      const id = randomUUID();
-      const temporary = `${file}.${id}.new`;
-      try {
-        await this.#withHandle(temporary, writeFlags | constants.O_EXCL, (handle) => this.#fill(handle, content));
-        // If `file` is an existing directory, rename it instead of deleting it, because it may contain user data.
-        const isDirectory = (await this.stat(file))?.kind === 'directory';
-        if (isDirectory) await this.#timed(this.#calls.rename(file, `${file}.${id}.moved`));
-        await this.#timed(this.#calls.rename(temporary, file));
-      } catch (error) {
-        if (codeOf(error) !== 'ETIMEDOUT') await this.#timed(this.#calls.unlink(temporary)).catch(() => {});
-        throw error;
-      }
+      const temporary = await this.#writeTemporary(file, content);
+      await this.#moveInto(file, temporary).catch((error: unknown) => this.#giveUp(temporary, error));
       await this.#syncDirectory(path.dirname(file));
     });
+  }
+
+  async stage(file: string, content: Content): Promise<StagedFile> {
+    const temporary = await this.#retry(file, () => this.#writeTemporary(file, content));
+    return {
+      commit: async () => {
+        await this.#retry(file, () => this.#moveInto(file, temporary));
+        await this.#retry(file, () => this.#syncDirectory(path.dirname(file)));
+      },
+      discard: () => this.remove(temporary).catch(() => {}),
+    };
   }
 
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
@@ -126,6 +126,28 @@ export class FileSystemStorage implements Storage {
     const { blocks, bavail, bsize } = await this.#call(this.#calls.statfs, directory);
     // Some network file systems report a size of 0. Treat them as unlimited.
     return blocks === 0 ? Infinity : bavail * bsize;
+  }
+
+  async #writeTemporary(file: string, content: Content): Promise<string> {
+    await this.#makeDirectory(path.dirname(file));
+    const temporary = `${file}.${randomUUID()}.new`;
+    await this.#withHandle(temporary, writeFlags | constants.O_EXCL, (handle) => this.#fill(handle, content)).catch(
+      (error: unknown) => this.#giveUp(temporary, error),
+    );
+    return temporary;
+  }
+
+  async #moveInto(file: string, temporary: string): Promise<void> {
+    // If `file` is an existing directory, rename it instead of deleting it, because it may contain user data.
+    const isDirectory = (await this.stat(file))?.kind === 'directory';
+    if (isDirectory) await this.#timed(this.#calls.rename(file, temporary.replace(/new$/, 'moved')));
+    await this.#timed(this.#calls.rename(temporary, file));
+  }
+
+  /** Removes a temporary file and throws `error`. After a timeout, the removal would hang too. */
+  async #giveUp(temporary: string, error: unknown): Promise<never> {
+    if (codeOf(error) !== 'ETIMEDOUT') await this.#timed(this.#calls.unlink(temporary)).catch(() => {});
+    throw error;
   }
 
   async #fill(handle: FileHandle, content: Content): Promise<void> {

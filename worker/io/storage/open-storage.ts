@@ -13,6 +13,7 @@ export function openStorage(options: StorageOptions): Storage {
     list: (directory) => of(directory).list(directory),
     read: (file, ...rest) => of(file).read(file, ...rest),
     write: (file, content) => of(file).write(file, content),
+    stage: (file, content) => of(file).stage(file, content),
     extend: (file, ...rest) => of(file).extend(file, ...rest),
     remove: (file) => of(file).remove(file),
     abortWrites: (directory) => of(directory).abortWrites(directory),

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import type { CompletedPart } from '@aws-sdk/client-s3';
 import { parseS3 } from './location.ts';
 import type { S3Requests } from './s3-client.ts';
-import { type Content, chunksOf, maxBytesIn } from './storage.ts';
+import { type Content, chunksOf, maxBytesIn, type StagedFile } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
 export const maxConcurrentRequests = 4;
@@ -21,21 +21,36 @@ export const partLimits: PartLimits = { minPartBytes: 8 << 20, maxParts: 10_000 
  *
  * All parts but the last have one size, because Cloudflare R2 refuses other uploads. An upload holds at most six parts
  * in memory: the first part, the parts in flight, and the next part.
+ *
+ * The object appears only on `commit`. Until then, an object that is smaller than one part waits in memory.
  */
-export async function upload(requests: S3Requests, file: string, content: Content, limits: PartLimits): Promise<void> {
+export async function stageUpload(
+  requests: S3Requests,
+  file: string,
+  content: Content,
+  limits: PartLimits,
+): Promise<StagedFile> {
   const object = parseS3(file);
   const partBytes = Math.max(limits.minPartBytes, Math.ceil(maxBytesIn(content) / limits.maxParts));
   const parts = partsOf(content, partBytes);
   try {
     const first = (await parts.next()).value ?? new Uint8Array();
-    if (first.length === partBytes) await uploadParts(requests, file, first, parts);
-    else await requests.send(file, (s3, options) => s3.putObject({ ...object, Body: first }, options));
+    if (first.length === partBytes) return await uploadParts(requests, file, first, parts);
+    const commit = async () => {
+      await requests.send(file, (s3, options) => s3.putObject({ ...object, Body: first }, options));
+    };
+    return { commit, discard: async () => {} };
   } finally {
     await parts.return(undefined);
   }
 }
 
-async function uploadParts(requests: S3Requests, file: string, first: Uint8Array, rest: AsyncIterable<Uint8Array>) {
+async function uploadParts(
+  requests: S3Requests,
+  file: string,
+  first: Uint8Array,
+  rest: AsyncIterable<Uint8Array>,
+): Promise<StagedFile> {
   const object = parseS3(file);
   const Metadata = { write: randomUUID() };
   const created = await requests.send(file, (s3, options) =>
@@ -52,28 +67,40 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     part.catch(() => {});
     uploads.push(part);
   };
+  const discard = async () => {
+    await Promise.allSettled(uploads);
+    // Try to abort the upload only once. If S3 is unreachable, Storage.abortWrites cleans up later.
+    await requests
+      .send(file, (s3, options) => s3.abortMultipartUpload(target, options).catch(() => {}))
+      .catch(() => {});
+  };
+  const commit = async () => {
+    try {
+      const MultipartUpload = { Parts: await Promise.all(uploads) };
+      await requests.send(file, (s3, options) => s3.completeMultipartUpload({ ...target, MultipartUpload }, options));
+    } catch (error) {
+      if (codeOf(error) === 'NoSuchUpload') {
+        // A retry gets NoSuchUpload if the first request completed the upload but its response was lost. In that case,
+        // the object has this upload's metadata, and the write has succeeded.
+        const head = await requests.send(file, (s3, options) => s3.headObject(object, options)).catch(() => undefined);
+        if (head?.Metadata?.['write'] === Metadata.write) return;
+      }
+      await discard();
+      throw error;
+    }
+  };
   try {
     start(first);
     for await (const part of rest) {
       await uploads.at(-maxConcurrentRequests);
       start(part);
     }
-    const MultipartUpload = { Parts: await Promise.all(uploads) };
-    await requests.send(file, (s3, options) => s3.completeMultipartUpload({ ...target, MultipartUpload }, options));
+    await Promise.all(uploads);
   } catch (error) {
-    if (codeOf(error) === 'NoSuchUpload') {
-      // A retry gets NoSuchUpload if the first request completed the upload but its response was lost. In that case,
-      // the object has this upload's metadata, and the write has succeeded.
-      const head = await requests.send(file, (s3, options) => s3.headObject(object, options)).catch(() => undefined);
-      if (head?.Metadata?.['write'] === Metadata.write) return;
-    }
-    await Promise.allSettled(uploads);
-    // Try to abort the upload only once. If S3 is unreachable, Storage.abortWrites cleans up later.
-    await requests
-      .send(file, (s3, options) => s3.abortMultipartUpload(target, options).catch(() => {}))
-      .catch(() => {});
+    await discard();
     throw error;
   }
+  return { commit, discard };
 }
 
 /** Splits `content` into parts of `partBytes`. The bytes are copied, because `content` may reuse its buffers. */

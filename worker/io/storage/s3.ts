@@ -1,8 +1,8 @@
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { joinLocation, parseS3 } from './location.ts';
 import { S3Requests } from './s3-client.ts';
-import { maxConcurrentRequests, type PartLimits, partLimits, upload } from './s3-upload.ts';
-import type { Content, Entry, Storage, StorageOptions } from './storage.ts';
+import { maxConcurrentRequests, type PartLimits, partLimits, stageUpload } from './s3-upload.ts';
+import type { Content, Entry, StagedFile, Storage, StorageOptions } from './storage.ts';
 import { codeOf, isAbsent } from './storage-error.ts';
 
 /** An empty object with this name marks a directory. The usual marker, a key ending in `/`, fails on some servers. */
@@ -56,8 +56,12 @@ export class S3Storage implements Storage {
     return total;
   }
 
-  write(file: string, content: Content): Promise<void> {
-    return upload(this.#requests, file, content, this.#limits);
+  async write(file: string, content: Content): Promise<void> {
+    await (await this.stage(file, content)).commit();
+  }
+
+  stage(file: string, content: Content): Promise<StagedFile> {
+    return stageUpload(this.#requests, file, content, this.#limits);
   }
 
   extend(file: string, content: Uint8Array): Promise<void> {

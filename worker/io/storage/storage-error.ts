@@ -57,11 +57,8 @@ export function failedTo(action: string, directory: string): (cause: unknown) =>
 }
 
 function fileSystemAdvice(cause: unknown, setting: string): string {
-  if (isUnsupported('rename', cause)) {
-    // `hayate export` writes only to a file system.
-    const alternative = setting === checkpointSetting ? 'an s3:// directory, or to another volume' : 'another volume';
-    return `the volume cannot rename files: set ${setting} to ${alternative}`;
-  }
+  if (isUnsupported('rename', cause))
+    return `the volume cannot rename files: set ${setting} to an s3:// directory, or to another volume`;
   switch (codeOf(cause) ?? '') {
     case 'ENOSPC':
     case 'EDQUOT':

@@ -8,6 +8,14 @@ interface StreamedContent {
   chunks: () => Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 }
 
+/** The new content of a file, which readers do not see yet. */
+export interface StagedFile {
+  /** Replaces the file atomically and durably. */
+  commit: () => Promise<void>;
+  /** Drops the content unless it is committed. It never rejects, and leaves what it cannot remove to `abortWrites`. */
+  discard: () => Promise<void>;
+}
+
 export interface Entry {
   kind: 'file' | 'directory' | 'link' | 'pipe' | 'socket' | 'device';
   bytes: number;
@@ -32,6 +40,8 @@ export interface Storage {
   read(file: string, offset: number, target: Uint8Array): Promise<number>;
   /** Creates or replaces a file of any size atomically and durably, with bounded memory. Creates its directory. */
   write(file: string, content: Content): Promise<void>;
+  /** Does the slow part of `write`, and leaves `file` as it is. This lets several files be replaced together. */
+  stage(file: string, content: Content): Promise<StagedFile>;
   /**
    * Appends to a log file. `content` is the whole log, and the file already holds its first `writtenBytes` bytes. A
    * file system writes only the new bytes, but S3 uploads the whole log again. The write is not atomic or durable.

@@ -4,6 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
+import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import {
@@ -67,6 +68,7 @@ export function isReplaced(name: string): boolean {
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
+  if (base !== undefined && isS3(base)) return joinLocation(base, '/') === joinLocation(folder, '/');
   if (base === undefined || !isAbsolute(base)) return false;
   try {
     const a = statSync(base, { bigint: true });

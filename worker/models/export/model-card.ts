@@ -5,6 +5,7 @@ import type { History } from '../../checkpoint/history.ts';
 import { formatInteger, formatMetric } from '../../format.ts';
 import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource } from '../../program/pretrained.ts';
 import { isCausal } from '../hugging-face/config.ts';
+import { hasOwnGenerationConfig, isClassifier } from './adapter-limits.ts';
 
 /*
  * Users may publish an exported model unchanged. So the model card and the training report show only base names of
@@ -57,9 +58,9 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
   const rank = String(adapter?.['r']);
   const alpha = String(adapter?.['lora_alpha']);
   const dropout = String(adapter?.['lora_dropout']);
-  const settings = Object.entries(history?.recipe ?? {}).map(
-    ([name, value]) => [name, publicSetting(name, value)] as const,
-  );
+  // The prompts do not affect training, and are often copied from the data.
+  const { prompts: _, ...recipe } = history?.recipe ?? {};
+  const settings = Object.entries(recipe).map(([name, value]) => [name, publicSetting(name, value)] as const);
   return new Redactor(process.env).value<Record<string, string>>({
     ...(source && { 'base model': describeSource(source) }),
     ...(source?.adapter && { 'initial adapter': describeSource(source.adapter) }),
@@ -90,7 +91,6 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
   );
   const kind = isAdapter ? 'A LoRA adapter for' : 'A fine-tuned version of';
   const origin = base ?? recipe['base model'] ?? 'a randomly initialized model';
-  const needsGenerationConfig = pretrained.hasOwnStopTokens && 'generation_config.json' in pretrained.files;
   const hasTokenRows = pretrained.adapterConfig?.['trainable_token_indices'] !== undefined;
   const sections = [
     ['---', ...frontMatter, '---'].join('\n'),
@@ -99,7 +99,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     ...(isAdapter ? [baseConfigNote] : []),
     ...(isAdapter && hasTokenRows ? [tokenRowsNote] : []),
     ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
-    ...(isAdapter && needsGenerationConfig && !isClassifier(pretrained) ? [stopTokensNote] : []),
+    ...(isAdapter && hasOwnGenerationConfig(pretrained) ? [stopTokensNote] : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),
@@ -127,9 +127,6 @@ const stopTokensNote =
   'where FOLDER holds this adapter. Otherwise the model may go on writing after its answer. Do not pass ' +
   '`eos_token_id=tokenizer.eos_token_id` to `generate`, because that argument overrides these stop tokens, so that the ' +
   'model does not stop.';
-
-export const isClassifier = ({ config }: PretrainedInfo): boolean =>
-  String(config['architectures']).endsWith('Classification');
 
 function pipelineTag(className: string): string {
   if (isCausal(className)) return 'text-generation';

@@ -143,16 +143,23 @@ describe('a Hugging Face export', () => {
     assert.match(header, /"w1":\{"dtype":"F32".*"w0":\{"dtype":"BF16"/);
   });
 
-  it('has no index after an interruption, so that the shards of two models are never loaded together', async () => {
+  it('keeps the earlier shards if a later shard cannot be written', async () => {
     await using folder = await temporary();
     await write(folder.path, [[1], [2]], { maxShardBytes: 4 });
-    const failing: typeof defaultStorage = Object.create(defaultStorage, {
-      write: {
-        value: (...[file, content]: Parameters<typeof defaultStorage.write>) =>
-          file.includes('00002-of') ? Promise.reject(new Error('full')) : defaultStorage.write(file, content),
-      },
-    });
-    await assert.rejects(write(folder.path, [[3], [4]], { maxShardBytes: 4 }, failing), /full/);
+    const stage: typeof defaultStorage.stage = (file, content) =>
+      file.includes('00002-of') ? Promise.reject(new Error('full')) : defaultStorage.stage(file, content);
+    await assert.rejects(write(folder.path, [[3], [4]], { maxShardBytes: 4 }, { ...defaultStorage, stage }), /full/);
+    assert.deepEqual(await read(folder.path), [[1], [2]]);
+  });
+
+  it('has no index if it fails while it replaces the shards, so that two models are never loaded together', async () => {
+    await using folder = await temporary();
+    await write(folder.path, [[1], [2]], { maxShardBytes: 4 });
+    const stage: typeof defaultStorage.stage = async (file, content) => {
+      const staged = await defaultStorage.stage(file, content);
+      return file.includes('00002-of') ? { ...staged, commit: () => Promise.reject(new Error('gone')) } : staged;
+    };
+    await assert.rejects(write(folder.path, [[3], [4]], { maxShardBytes: 4 }, { ...defaultStorage, stage }), /gone/);
     assert.ok(!(await readdir(folder.path)).includes(indexName));
   });
 });

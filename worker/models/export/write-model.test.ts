@@ -6,6 +6,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
 import { defineTraining } from '../../program/define.ts';
 import type { TrainedModel } from '../files/layers-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
@@ -51,28 +52,47 @@ describe('an exported model', () => {
       const names = await readdir(folder);
       return await Promise.all(names.map(async (name) => [name, await readFile(path.join(folder, name))]));
     };
-    async function write(seed: number, interruptsAt?: string) {
+    /** Interrupts the export once it has written the share `interruptsAt` of its weights. */
+    async function write(seed: number, interruptsAt = Infinity, storage = defaultStorage) {
       const { model, state } = await trained(seed);
       const interrupt = new AbortController();
-      const onFile = (name: string) => name === interruptsAt && interrupt.abort();
-      const options = { onFile, signal: interrupt.signal };
-      await writeModel(folder, trainedModel(model, state), ['tfjs', 'safetensors'], defaultStorage, options);
+      const onProgress = (bytes: number, totalBytes: number) => bytes > interruptsAt * totalBytes && interrupt.abort();
+      const options = { onProgress, signal: interrupt.signal };
+      await writeModel(folder, trainedModel(model, state), ['safetensors', 'tfjs'], storage, options);
     }
+    const failingAt = (name: string): Storage => ({
+      ...defaultStorage,
+      stage: (file, content) =>
+        file.endsWith(name) ? Promise.reject(new Error('no space')) : defaultStorage.stage(file, content),
+    });
 
     it('leaves no file behind, although one of its formats had all its weights', async () => {
-      await assert.rejects(write(1, 'model.safetensors'), /aborted/);
+      await assert.rejects(write(1, 0.9), /aborted/);
       await assert.rejects(readdir(folder), { code: 'ENOENT' });
     });
 
-    it('does not mix its files with those of an earlier export', async () => {
+    it('leaves an earlier export whole, wherever it stops or fails', async () => {
       await write(1);
       const before = await contents();
-      await assert.rejects(write(2, 'model.safetensors'), /aborted/);
+      for (const share of [0, 0.3, 0.6, 0.9]) {
+        await assert.rejects(write(2, share), /aborted/);
+        assert.deepEqual(await contents(), before);
+      }
+      await assert.rejects(write(2, Infinity, failingAt('model.json')), /no space/);
       assert.deepEqual(await contents(), before);
     });
 
     it('is completed if all its weights are written', async () => {
-      await write(1, 'model.json');
+      const { model, state } = await trained(1);
+      const interrupt = new AbortController();
+      const stage: Storage['stage'] = (file, content) => {
+        if (file.endsWith('model.json')) interrupt.abort();
+        return defaultStorage.stage(file, content);
+      };
+      const storage = { ...defaultStorage, stage };
+      await writeModel(folder, trainedModel(model, state), ['tfjs', 'safetensors'], storage, {
+        signal: interrupt.signal,
+      });
       assert.equal((await readdir(folder)).length, 3);
     });
   });

@@ -3,13 +3,21 @@ import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
-import { type Content, chunksOf, maxBytesIn, type Storage, withProgress } from '../../io/storage/storage.ts';
+import {
+  type Content,
+  chunksOf,
+  maxBytesIn,
+  type StagedFile,
+  type Storage,
+  withProgress,
+} from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
 import {
   exportsAdapter,
   isCopiedFile,
   listModelFolder,
   originOf,
+  templateFolder,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from '../files/layers-format.ts';
@@ -84,20 +92,19 @@ export interface WriteOptions extends HuggingFaceOptions {
   removesOtherFormats?: boolean;
   /** Called with the names of the files to be overwritten or removed. If the callback throws, no file is changed. */
   beforeReplacing?: (names: readonly string[]) => void;
-  onFile?: (name: string) => void;
   /** Reports the bytes of weights written so far, and the total size of all weight files. */
   onProgress?: (bytes: number, totalBytes: number) => void;
   /** The name of the setting that specifies the output folder. Error messages mention it. */
   setting?: string;
   /**
-   * Interrupts the export, and removes the files that the export has written. Has no effect once all weights are
-   * written, because the remaining files are small.
+   * Interrupts the export, and leaves the folder as it was. Has no effect once all weights are written, because the
+   * remaining files are small.
    */
   signal?: AbortSignal;
 }
 
 /**
- * Exports a model, replacing any previous export. Each file is replaced atomically.
+ * Exports a model, replacing any previous export. That export stays whole until all new files are written.
  * @throws StorageError, or the reason of `signal`
  */
 export async function writeModel(
@@ -105,7 +112,7 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false, beforeReplacing, onFile, onProgress, setting, signal, ...options }: WriteOptions = {},
+  { removesOtherFormats = false, beforeReplacing, onProgress, setting, signal, ...options }: WriteOptions = {},
 ): Promise<void> {
   const fail = (cause: unknown): never => {
     signal?.throwIfAborted();
@@ -113,7 +120,7 @@ export async function writeModel(
   };
   const listing = Array.fromAsync(formats, (format) => filesOf(model, format, options));
   const listed = (await unlessAborted(listing, signal).catch(fail)).flat();
-  // Write the weights first. An export that stops early then leaves no new tokenizer or model card beside old weights.
+  // The weights come first. A crash among the commits then leaves no new tokenizer or model card beside old weights.
   const files = [...listed.filter(({ bytes }) => bytes), ...listed.filter(({ bytes }) => !bytes)];
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
@@ -126,29 +133,28 @@ export async function writeModel(
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
-  const finished: string[] = [];
+  const staged: StagedFile[] = [];
   try {
     await storage.abortWrites(folder).catch(() => {});
-    // Delete the old shard index first. Otherwise an interrupted export would load as a mix of old and new shards.
-    if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
     const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
     let doneBytes = 0;
     for (const { name, content, bytes = 0 } of files) {
-      onFile?.(name);
       const before = doneBytes;
       const report = (_: Uint8Array, end: number) => onProgress?.(before + end, totalBytes);
       const watched = bytes === 0 ? content : withProgress(interruptible(content, signal), report);
-      await storage.write(joinLocation(folder, name), watched);
-      finished.push(name);
+      staged.push(await storage.stage(joinLocation(folder, name), watched));
       doneBytes += bytes;
     }
+    // Delete the old shard index first. Otherwise a crash could leave a folder that loads as a mix of two models.
+    if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
+    for (const file of staged) await file.commit();
     for (const name of replaced)
       if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
-    if (signal?.aborted) {
-      for (const name of finished) await storage.remove(joinLocation(folder, name));
-      await storage.removeDirectory(folder);
-    }
+    for (const file of staged) await file.discard();
+    // Only empty folders are removed.
+    for (const subfolder of [templateFolder, '.'])
+      await storage.removeDirectory(joinLocation(folder, subfolder)).catch(() => {});
     fail(cause);
   }
 }

@@ -86,7 +86,10 @@ export function fromConfig(config: Json): ModelBuilder {
 }
 
 export interface ModelOrigin
-  extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'hasOwnStopTokens' | 'files'> {
+  extends Pick<
+    PretrainedInfo,
+    'source' | 'weightsBytes' | 'growsEmbeddings' | 'hasOwnStopTokens' | 'overriddenSettings' | 'files'
+  > {
   /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;
   /** Whether added tokens have enlarged the embedding and the output head. */

@@ -17,7 +17,7 @@ import { findNewEndToken } from './frozen-end-token.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
-import { ineffectiveOverrides, withOverrides, withRopeNamesOf } from './overrides.ts';
+import { differingSettings, ineffectiveOverrides, withOverrides, withRopeNamesOf } from './overrides.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 import { copiedFilesAmong, maxBytesOf, type Repository } from './repository.ts';
 import {
@@ -109,7 +109,15 @@ export async function fromPretrained(model: string | URL, options: PretrainedOpt
 }
 
 async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
-  const { base, source, adapter, json, paths: published, baseStopTokenIds } = await openFiles(name, options.revision);
+  const {
+    base,
+    source,
+    adapter,
+    json,
+    baseJson,
+    paths: published,
+    baseStopTokenIds,
+  } = await openFiles(name, options.revision);
   const throwMissing = (file: string): never => {
     throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
@@ -162,6 +170,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     tokensNeedRows,
     newEndToken,
     ...(hasOwnStopTokens && { hasOwnStopTokens }),
+    overriddenSettings: differingSettings(config.json, withoutOverrides(name, baseJson, listed)),
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;
@@ -265,6 +274,8 @@ interface ModelFiles {
   adapter?: AdapterConfig & { repository: Repository; hasBaseConfig: boolean };
   /** Undefined if config.json is missing. */
   json: Json | undefined;
+  /** The config.json of the model with the full weights, whatever an adapter's files say. */
+  baseJson: Json | undefined;
   /** The paths of the files that are copied into an exported model. */
   paths: Paths;
   /** The tokens at which the model with the full weights stops, whatever an adapter's files say. */
@@ -292,6 +303,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
     source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
     adapter: { ...adapter, repository, hasBaseConfig: trainedWith !== undefined },
     json: trainedWith ?? base.json,
+    baseJson: base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
     baseStopTokenIds: base.baseStopTokenIds,
   };
@@ -313,7 +325,7 @@ async function wholeModelFiles(name: string, base: Repository): Promise<ModelFil
   // If a model has a generation config, transformers generates without the stop tokens of config.json.
   const config = paths.has('generation_config.json') ? {} : textConfig(json ?? {});
   const baseStopTokenIds = statedStopTokenIds(name, paths, config);
-  return { base, source: base.source, json, paths, baseStopTokenIds };
+  return { base, source: base.source, json, baseJson: json, paths, baseStopTokenIds };
 }
 
 /** Fetches the `wanted` files that exist, and returns their paths. */
@@ -332,6 +344,17 @@ function overriddenConfig(name: string, json: Json, overrides: Json = {}): Parse
   const problems = ineffectiveOverrides(overrides, config.settings, config.architecture.unusedSettings);
   if (problems.length > 0) throw modelError(name, ...problems);
   return { ...config, json: withRopeNamesOf(json, config) };
+}
+
+/** The config with which transformers loads the base model by itself. */
+function withoutOverrides(name: string, json: Json = {}, weights: ListedWeights | undefined): Json {
+  try {
+    return withTablesOfFiles(overriddenConfig(name, json), {}, weights).json;
+  } catch (error) {
+    // Some models are supported only with an override.
+    if (error instanceof ProgramError) return json;
+    throw error;
+  }
 }
 
 /** Raises `vocab_size` if a token id has no row in the embedding. Many models have spare rows and need no change. */

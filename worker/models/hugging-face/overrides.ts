@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { lineageKey } from '../../program/pretrained.ts';
 import { removalAdvice } from './architectures/architecture.ts';
 import type { ParsedConfig } from './config.ts';
 import { multimodalModels } from './multimodal.ts';
@@ -158,4 +159,13 @@ export function ineffectiveOverrides(overrides: Json, settings: Json, unusedSett
     const why = whyIneffective(key, value);
     return why === undefined ? [] : [`the override of ${key} has no effect, because ${why}`];
   });
+}
+
+/** An export sets or drops these keys of every config, so they differ from the base model's without an override. */
+const keysOfExports = new Set([lineageKey, 'architectures', 'auto_map', 'dtype', 'torch_dtype']);
+
+/** Lists the settings in which two configs differ. A null counts as a missing setting. */
+export function differingSettings(a: Json, b: Json): string[] {
+  const keys = Object.keys({ ...a, ...b }).filter((key) => !keysOfExports.has(key));
+  return keys.filter((key) => !isDeepStrictEqual(a[key] ?? null, b[key] ?? null));
 }

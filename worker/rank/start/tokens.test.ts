@@ -85,6 +85,16 @@ describe("a job's tokens", () => {
     assert.deepEqual(await Promise.all(fetching), [stored(), 'rank 0']);
   });
 
+  it('are deleted from the storage at the end, also during their upload, and stay in the cache', async () => {
+    for (const isUploaded of [true, false]) {
+      const { tokens, store, offer } = pod();
+      await (isUploaded ? store() : offer());
+      await tokens.deleteStored();
+      assert.ok(!existsSync(stored('..')));
+    }
+    assert.ok(existsSync(path.join(entry, 'tokens.bin')));
+  });
+
   it('come from rank 0 while its upload hangs, and from the storage once that is committed', async () => {
     await fillEntry(33 << 20);
     const mayWrite = Promise.withResolvers<void>();

@@ -11,6 +11,7 @@ import type { TokenQuestions } from '../../io/hub/rank0.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { Storage } from '../../io/storage/storage.ts';
+import { failedTo } from '../../io/storage/storage-error.ts';
 import type { TokenRange } from '../../membership/generated/control.ts';
 import type { Context } from '../context.ts';
 import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
@@ -19,7 +20,8 @@ import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
  * Rank 0 tokenizes each dataset once, and uploads the tokens to the job's storage in the background. A manifest file,
  * written last, marks the upload as complete. A restarted rank 0 downloads the tokens. Other pods wait until rank 0 has
  * the tokens, and then read them from the storage or from rank 0. If a pod gets no intact copy, it tokenizes the
- * dataset itself. A failed transfer therefore never ends an attempt.
+ * dataset itself. A failed transfer therefore never ends an attempt. The rows can be decoded from the tokens, so a job
+ * deletes its stored tokens when it succeeds.
  */
 
 export interface TokenGroup {
@@ -108,6 +110,14 @@ export class JobTokens {
   async close(): Promise<void> {
     this.#closed.abort();
     await Promise.race([Promise.all(this.#uploads.values()), sleep(cleanUpMs, undefined, { ref: false })]);
+  }
+
+  /** On rank 0: cancels the uploads, and deletes the job's stored tokens. Throws StorageError. */
+  async deleteStored(): Promise<void> {
+    this.#closed.abort();
+    await Promise.all(this.#uploads.values());
+    const directory = this.#directoryOf('.');
+    await this.#storage.removeDirectory(directory, { recursive: true }).catch(failedTo('delete the tokens', directory));
   }
 
   #folderOf(id: string): PromiseWithResolvers<string> {

@@ -6,6 +6,8 @@ import type { Counters } from '../../checkpoint/state.ts';
 import { learningRateAt } from '../../compile/optimizer/learning-rate.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { EarlyStoppingState } from '../../program/validation/early-stopping.ts';
+import { terminationOf } from '../termination.ts';
+import type { Restored } from './restore.ts';
 import { applyResume, withDuration } from './restore.ts';
 
 interface Settings {
@@ -50,7 +52,7 @@ function identityOf({ length, warmup, globalBatchSize, datasetSize, ...settings 
 }
 
 /** Starts an attempt as rank 0 does. `trained` returns what the attempt saves after some steps. */
-function start(settings: Settings, saved?: Saved) {
+function start(settings: Settings, saved?: Saved, otherJob?: Restored['otherJob']) {
   const { length, warmup, peak, decay, globalBatchSize, datasetSize, patience, builtin } = settings;
   const training = { ...length, globalBatchSize, program: { builtin }, parameters: {} };
   const config = { training, job: { name: 'job' }, checkpoint: {} } as WorkerConfig;
@@ -58,7 +60,7 @@ function start(settings: Settings, saved?: Saved) {
   const steps = totalSteps(training, datasetSize, counters);
   const identity = withDuration(identityOf(settings), steps);
   const loaded = { ...counters, earlyStopping: saved?.earlyStopping, tensors: [] };
-  const restored = { state: loaded, identity: saved?.identity, unusable: [] };
+  const restored = { state: loaded, identity: saved?.identity, unusable: [], otherJob };
   const monitor = { metric: 'loss', mode: 'min', minDelta: 0, patience } as const;
   const { state, warnings } = applyResume({ config }, restored, identity, monitor);
   const { step, samples = 0, decayShift } = state;
@@ -204,6 +206,28 @@ describe('the learning rate of a resumed job', () => {
       assert.equal(withSameLastStep.stepsLeft, 40);
       assertDecaysFrom(withSameLastStep, 0.6);
     });
+  });
+});
+
+describe('a job that resumes a finished job', () => {
+  const first = { name: 'first', directory: '/volume', jobUid: 'uid' };
+
+  for (const [length, advice] of [
+    [{ epochs: 1 }, /No epochs are left, .* raise training\.epochs; to start a new stage .*job:first/],
+    [{ steps: 100 }, /No steps are left, .* raise training\.steps; to start a new stage .*job:first/],
+  ] as const)
+    it(`is refused on other data with the same ${Object.keys(length).join()}, and is pointed to stages`, () => {
+      const finished = start({ ...usual, length }).trained(100);
+      const resume = () => start({ ...usual, length, datasetSize: 800 }, finished, first);
+      assert.throws(resume, (error) => terminationOf(error).reason === 'NothingToTrain');
+      assert.throws(resume, advice);
+    });
+
+  it('is accepted on the same data, on other validation data, or with more epochs', () => {
+    const finished = start(usual).trained(100);
+    assert.equal(start(usual, finished, first).stepsLeft, 0);
+    assert.equal(start({ ...usual, validationRows: 'other rows' }, finished, first).stepsLeft, 0);
+    assert.equal(start({ ...usual, datasetSize: 800, length: { epochs: 2 } }, finished, first).stepsLeft, 200);
   });
 });
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { basename } from 'node:path';
 import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { readJson } from '../../checkpoint/file.ts';
 import type { History } from '../../checkpoint/history.ts';
@@ -121,6 +121,7 @@ export function withDuration(identity: JobIdentity, totalUpdates: number): JobId
  * after `planWeights` has accepted the state.
  * @param identity the result of {@link withDuration}
  * @param monitor undefined if the job has no validation data
+ * @throws WorkerError if the job resumes another job on other data, but would not train a step on that data
  */
 export function applyResume(
   { config }: Pick<Context, 'config'>,
@@ -141,7 +142,13 @@ export function applyResume(
   }
   const isStopped = monitor !== undefined && hasStoppedEarly(state.earlyStopping, state.step, monitor);
   const advice = newStageAdvice(config, restored.otherJob?.name ?? config.job.name);
-  const left = `${describeStepsLeft(config, state, identity.schedule.totalUpdates, isStopped)}; ${advice}`;
+  const steps = identity.schedule.totalUpdates;
+  const left = `${describeStepsLeft(config, state, steps, isStopped)}; ${advice}`;
+  const trainsNothing = (isStopped || state.step >= steps) && !onlyEvaluates(config);
+  if (restored.otherJob !== undefined && planned.hasOtherTrainingData && trainsNothing) {
+    const problem = `the job has other training data than job ${restored.otherJob.name}, but would not train on it`;
+    throw refusalError({ reason: 'NothingToTrain', message: `${problem}. ${left}` });
+  }
   // A job that has stopped early also gets the advice if only its settings have changed, such as its epochs.
   const advisedWarning = newStageWarning ?? (isStopped ? 'SettingsChanged' : undefined);
   const warnings = planned.warnings.map((warning) =>
@@ -166,8 +173,10 @@ function describeStepsLeft(
   if (epochs !== undefined && step >= steps) {
     const problem = `No epochs are left, because the checkpoint has already done the job's ${formatEpochs(epochs)}`;
     obstacles.push(`${problem}; to train more, raise training.epochs`);
+  } else if (step >= steps) {
+    obstacles.push(`No steps are left, because the checkpoint is of step ${step}; to train more, raise training.steps`);
   }
-  return obstacles.join('. ') || `Steps left: ${Math.max(0, steps - step)} of ${steps}, with the old optimizer state`;
+  return obstacles.join('. ') || `Steps left: ${steps - step} of ${steps}, with the old optimizer state`;
 }
 
 /**

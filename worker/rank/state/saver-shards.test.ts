@@ -156,7 +156,11 @@ describe('checkpoints of a sharded state', function () {
       );
     }
 
-    const folder = await saver.writeModel({ namespace: 'a', name: 'net' }, { ...states[0]!, step: 1 }, history);
+    const { model: folder } = await saver.writeModel(
+      { namespace: 'a', name: 'net' },
+      { ...states[0]!, step: 1 },
+      history,
+    );
     const bytes = readFileSync(`${folder}/model.safetensors`);
     assertValues(
       'kernel',

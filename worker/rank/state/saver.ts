@@ -1,4 +1,5 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
+import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
 import { earlierExporter, modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
@@ -10,7 +11,9 @@ import {
   beginAttempt,
   bestName,
   checkpointName,
+  jobDirectory,
   listCheckpoints,
+  privatePageName,
 } from '../../checkpoint/job-directory.ts';
 import type { JobFile } from '../../checkpoint/jobs.ts';
 import { checkFreeSpace } from '../../checkpoint/preflight.ts';
@@ -26,6 +29,7 @@ import { joinLocation } from '../../io/storage/location.ts';
 import { type FileAccess, withProgress } from '../../io/storage/storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
+import { reportPage } from '../../models/export/page/page.ts';
 import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
@@ -46,6 +50,8 @@ interface JobName {
   namespace: string;
   name: string;
 }
+
+export type Exported = Pick<FinalReport, 'privatePage'> & { model: string };
 
 interface Progress {
   state: TrainingState;
@@ -222,10 +228,10 @@ export class Saver {
 
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
-   * Returns that directory. Weights that are not in memory are streamed from the last checkpoint. Throws StorageError.
+   * Weights that are not in memory are streamed from the last checkpoint. Throws StorageError.
    * @param onProgress called with the bytes written so far. Not called for small models.
    */
-  async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<string> {
+  async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<Exported> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen, referenced = [] } = this.#frozen;
@@ -254,7 +260,12 @@ export class Saver {
       const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });
     }
-    return outputPath;
+    if (!history.predictions?.completions?.length) return { model: outputPath };
+    const ownDirectory = jobDirectory(this.#options);
+    const privatePage = joinLocation(ownDirectory, privatePageName);
+    const html = Buffer.from(reportPage(model, history, { isPrivate: true }));
+    await storage.write(privatePage, [html]).catch(failedTo('write the report', ownDirectory));
+    return { model: outputPath, privatePage };
   }
 
   /** Saves the run's result, so that a later attempt does not train again. Throws StorageError. */

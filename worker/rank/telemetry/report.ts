@@ -98,7 +98,7 @@ export interface Run {
   overdueCheckpointStep?: number | undefined;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
-  model?: string;
+  exported?: Pick<FinalReport, 'model' | 'privatePage'>;
   initialWeights?: MatchSummary;
   /** Set if an earlier attempt already finished training. That attempt's result is then reported unchanged. */
   outcome?: RunResult;
@@ -406,7 +406,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     ...validationsOf(run),
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     weightsDigest: run.weightsDigest ?? '',
-    ...(run.model === undefined ? {} : { model: run.model }),
+    ...run.exported,
     ...fineTuningOf(run),
     engine: run.engine,
     device: run.settings.device,

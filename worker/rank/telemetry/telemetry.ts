@@ -518,9 +518,9 @@ export class Telemetry {
     };
   }
 
-  exported(outputPath: string | undefined): void {
+  exported(exported: NonNullable<Run['exported']>): void {
     this.#download = this.#saving = undefined;
-    if (outputPath !== undefined) this.#run = { ...this.#run, model: outputPath };
+    this.#run = { ...this.#run, exported };
   }
 
   /**

@@ -22,8 +22,14 @@ import { stepFigure } from './step-figure.ts';
 
 export const pageName = 'index.html';
 
-/** The report page of a run: one self-contained HTML file. */
-export function reportPage(model: TrainedModel, history: History): string {
+const privateNote = "This page may quote your data. The page in the model's folder has no completions.";
+
+/**
+ * The report page of a run: one self-contained HTML file.
+ * @param isPrivate whether the page is for the job's own directory. Only that page has the sample completions, because
+ *   they quote the data, and users publish a model's folder as it is.
+ */
+export function reportPage(model: TrainedModel, history: History, { isPrivate = false } = {}): string {
   const isOfDigits = history.program === 'mnist';
   const digitWeights = isOfDigits ? embeddedWeights(model) : undefined;
   const { predictions = {} } = history;
@@ -51,12 +57,12 @@ ${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new 
 <p>${escapeHtml(summary(history, model))}</p>
 ${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
 ${digitWeights === undefined ? '' : recognizer(digitWeights)}
-${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
+${isPrivate ? completionsHtml(predictions) : ''}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
 ${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
 <footer>
-<p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
+<p>${isPrivate ? privateNote : `The trained model is in the same directory as this page: ${filesHtml(model)}.`}</p>
 ${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
 </footer>
 </main>
