@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import { addSummary } from '../data/scope.ts';
 import { openFiles } from '../data/shards/files.ts';
+import { Cells } from '../data/text/cells.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
 import {
-  Cells,
   type Chat,
   columnsOf,
   type Document,
@@ -13,7 +13,7 @@ import {
   textFormats,
 } from '../data/text/documents.ts';
 import { readRows, textExtensions } from '../data/text/rows.ts';
-import { packedSamples, paddedSamples } from '../data/text/samples.ts';
+import { dependsOnRowLength, packedSamples, paddedSamples } from '../data/text/samples.ts';
 import type { Tf } from '../engine/tf.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
@@ -25,6 +25,7 @@ import { openChatTokenizer, openLanguageModel, textData, textParameters } from '
 const schema = textParameters.extend({
   ...sourceParameters(z.enum(textFormats)),
   format: z.enum(textFormats).optional(),
+  sampleBy: z.enum(['line', 'document']).optional(),
   chatTemplate: z.string().optional(),
   assistantOnlyLoss: z.boolean().default(true),
   packing: z.boolean().optional(),
@@ -37,12 +38,18 @@ const isPacked = ({ packing = true }: Parameters) => packing;
 
 const text = textData<Parameters>({
   corpusOptions: async (parameters) => {
-    const { format, assistantOnlyLoss } = parameters;
-    return { tokenizer: await openChatTokenizer(parameters), format, assistantOnlyLoss };
+    const { format, sampleBy, assistantOnlyLoss } = parameters;
+    return { tokenizer: await openChatTokenizer(parameters), format, sampleBy, assistantOnlyLoss };
   },
   isPacked,
   packsByDefault: ({ packing }) => packing === undefined,
-  samples: (corpus, options, parameters) => (isPacked(parameters) ? packedSamples : paddedSamples)(corpus, options),
+  samples(corpus, options, parameters) {
+    if (isPacked(parameters)) return packedSamples(corpus, options);
+    // Only position ids tell a model where a row ends and the padding begins.
+    if (dependsOnRowLength(options.tokenizer, options.sequenceLength))
+      return packedSamples(corpus, { ...options, maxDocuments: 1 });
+    return paddedSamples(corpus, options);
+  },
 });
 
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
@@ -53,8 +60,12 @@ export default defineTraining({
       path: ['prompts'],
       error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
     }),
-  model: async (tf, parameters) =>
-    build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: isPacked(parameters) }),
+  async model(tf, parameters) {
+    const { shape } = await text.describe(parameters);
+    if (isPacked(parameters)) return await build(tf, parameters, { ...shape, packed: true });
+    const hasPositions = dependsOnRowLength(await openChatTokenizer(parameters), shape.sequenceLength);
+    return await build(tf, parameters, { ...shape, packed: hasPositions, ...(hasPositions && { maxDocuments: 1 }) });
+  },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: async (context) => {
@@ -118,19 +129,27 @@ function promptOf(document: Document): string {
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
   const { validated } = await text.describe(parameters);
   if (validated === undefined) return [];
-  const { source, hasChats, includes } = validated;
-  const { format = parameters.format, columns, maxRows = Infinity } = source;
-  const rowOptions = { columns: columnsOf({ format, columns }), sampleBy: 'line', skip() {} } as const;
+  const { source, rowFormat, includes } = validated;
+  const { maxRows = Infinity } = source;
+  const { sampleBy = 'line' } = parameters;
+  const rowOptions = { columns: columnsOf(rowFormat), sampleBy, skip() {} };
+  const tokenizer = await openChatTokenizer(parameters);
+  let template: ChatTemplate | undefined;
+  const isTemplated = (prompt: string, answer: string) =>
+    (template ??= new ChatTemplate(tokenizer.chatTemplate!, tokenizer)).isAppliedTo(prompt, answer);
   const documents: Document[] = [];
   let index = 0;
-  for (const file of await openFiles(locationOf(source), textExtensions, {})) {
+  for (const file of await openFiles(locationOf(source), textExtensions, {}, { isValidation: true })) {
     let detected: TextFormat | undefined;
     for await (const { value, isCsv } of readRows(file, rowOptions)) {
       let example: Document | { kind: 'untrained' };
       try {
-        detected ??= detectFormat(value, { format, columns });
+        detected ??= detectFormat(value, rowFormat);
         if (detected === undefined) continue;
-        example = exampleOf(new Cells(value, { columns, isCsv }), detected, { hasChats }) as typeof example;
+        example = exampleOf(new Cells(value, { ...rowFormat, isCsv }), detected, {
+          ...rowFormat,
+          isTemplated,
+        }) as typeof example;
       } catch {
         continue; // The dataset counts and reports it.
       }

@@ -1,5 +1,5 @@
+import { classNamed, normalizedLabel } from '../data/class-names.ts';
 import type { Corpus } from '../data/text/corpus.ts';
-import { classNamed, normalizedLabel } from '../data/text/documents.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { Labels } from './text.ts';
 
@@ -19,7 +19,7 @@ export interface LabelRequest {
   /** The data source whose labels are mapped. */
   source: Pick<Corpus, 'labels' | 'classLists'>;
   /** The labels of all sources, as they are written in the files. */
-  written: Labels;
+  written: Omit<Labels, 'rows'>;
   /** The name of the source in messages, such as `training data`. */
   name: string;
   labelColumn: string;
@@ -132,7 +132,7 @@ function renamedClasses(lists: readonly ClassList[], classes: readonly string[])
  */
 function doubtsAboutClasses(
   { classes, areClassesGiven, isCut }: LabelRequest,
-  { found, declared, lists }: Labels,
+  { found, declared, lists }: LabelRequest['written'],
   listsIndices: boolean,
 ): string[] {
   const names = classes.map(normalizedLabel);
@@ -162,10 +162,5 @@ function doubtsAboutClasses(
   partial.push(...undeclared);
   if (partial.length > 0)
     doubts.push(`only some of the files name the classes ${textOf(partial)}; correct the files, or set classes`);
-  const alike = Map.groupBy(names, (name) => name.toLowerCase())
-    .values()
-    .find(({ length }) => length > 1);
-  if (declared.length === 0 && alike !== undefined)
-    doubts.push(`${textOf(alike)} are trained as different classes; correct the labels, or set classes`);
   return doubts;
 }

@@ -1,7 +1,8 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
-import { countVariants, includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
-import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
+import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
+import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
@@ -137,7 +138,7 @@ export type Split = 'training' | 'validation';
  * Splits `data` by content, and records the split for the job's warnings and checkpoints.
  * @param key identifies the data among the values that a rank's threads share
  * @param hashes returns the split hashes of all rows or images of `data`
- * @param chats the hashes of the sources that may have system messages
+ * @param highestOfClasses for each class of a classifier, the highest hash of its rows
  * @throws ProgramError if there are too few distinct rows
  */
 export function splitData(
@@ -145,13 +146,12 @@ export function splitData(
   noun: 'row' | 'image',
   key: unknown,
   hashes: () => Float64Array[],
-  chats: globalThis.Parameters<typeof countVariants>[0] = [],
+  highestOfClasses: readonly number[] = [],
 ) {
   const sorted = sharedAcrossThreads(JSON.stringify(['split hashes', key]), () => sortedHashes(hashes()));
-  const variantsBelow = (boundary: number) =>
-    sharedAcrossThreads(JSON.stringify(['variants', key, boundary]), () => countVariants(chats, boundary));
-  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun, variantsBelow);
-  const { lowestTrainedHash, validatedHashes, warning } = split;
+  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun, highestOfClasses);
+  const { lowestTrainedHash, validatedHashes, keptHashes, warning } = split;
+  if (keptHashes !== undefined) noteNewDefault(`the split keeps a ${noun} of every class for training`);
   const scope = dataScope();
   scope.split = split;
   if (warning !== undefined) {
@@ -160,7 +160,7 @@ export function splitData(
     scope.summaries.set('split', { message, warning, sample: undefined });
   }
   return {
-    splitOf: (hash: number): Split => (hash < lowestTrainedHash ? 'validation' : 'training'),
+    splitOf: (hash: number): Split => (hash < lowestTrainedHash && !keptHashes?.has(hash) ? 'validation' : 'training'),
     isInData: (hash: number) => includesHash(sorted, hash),
   };
 }
@@ -172,6 +172,34 @@ export function splitData(
 export function recordClassSizes(split: Split, classes: readonly string[], sizes: readonly number[]): void {
   const recorded = (dataScope().classesWithRows ??= { training: new Set(), validation: new Set() });
   for (const [label, name] of classes.entries()) if (sizes[label]! > 0) recorded[split].add(name);
+}
+
+/**
+ * Throws ProgramError if two classes differ only in case, which is usually a typo, but not for letters.
+ * @param where names the data in the message
+ * @param named lists of classes that were named on purpose, such as those of the base model
+ */
+export function refuseAlikeClasses(
+  classes: readonly string[],
+  where: string,
+  named: readonly (readonly string[])[],
+): void {
+  const groups = Map.groupBy(classes, (name) => name.normalize().toLowerCase());
+  const isIntended = (names: string[]) => named.some((list) => names.every((name) => list.includes(name)));
+  const alike = groups.values().find((names) => names.length > 1 && !isIntended(names));
+  if (alike === undefined) return;
+  const problem = `${where} has the classes ${alike.map(quoted).join(' and ')}, which differ only in case`;
+  const merged = Array.from(groups.values(), ([first]) => first!);
+  const advice = `if they are one class, set ${classesLine(merged)}; if not, set ${classesLine(classes)}`;
+  throw new ProgramError('badData', `${problem}; ${advice}`);
+}
+
+const maxClassesInLine = 20;
+
+/** Writes the parameter `classes` as a line of a manifest. */
+export function classesLine(classes: readonly string[]): string {
+  const listed = classes.slice(0, maxClassesInLine).map(quoted);
+  return `classes: [${listed.join(', ')}${classes.length > listed.length ? ', …' : ''}]`;
 }
 
 const maxNamedClasses = 5;

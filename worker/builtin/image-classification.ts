@@ -1,15 +1,16 @@
 import { existsSync, statSync } from 'node:fs';
-import { dirname, isAbsolute, join } from 'node:path';
+import { dirname, isAbsolute, join, relative } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
+import { classNamed, distinctNames } from '../data/class-names.ts';
 import { splitHashOf } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
 import { describeImages, findDeepGrayImage, type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
-import { refuseSplitsAsClasses, splitNamedIn } from '../data/named-splits.ts';
+import { namesHeldOutSplit, refuseSplitsAsClasses } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
-import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
+import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
 import { isRemote, listOfFiles } from '../data/shards/files.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
@@ -25,6 +26,7 @@ import {
   openModel,
   optimizer,
   recordClassSizes,
+  refuseAlikeClasses,
   type Split,
   splitData,
   validationSchedule,
@@ -39,7 +41,7 @@ const schema = fineTuningParameters.extend({
   data: folderParameter,
   validationData: folderParameter.optional(),
   classes: classesParameter,
-  augment: z.boolean().default(true),
+  augment: z.boolean().optional(),
 });
 type Parameters = z.output<typeof schema>;
 
@@ -78,7 +80,7 @@ async function labelsOf(parameters: Parameters): Promise<string[]> {
   const { data, classes } = parameters;
   const isDryRun = !(configVariable in dataScope().host.env);
   if (isDryRun && isAbsolute(data) && !existsSync(data)) return classes ?? ['LABEL_0', 'LABEL_1'];
-  return (await classesOf(parameters)) ?? subdirectories(data);
+  return (await classesOf(parameters)) ?? distinctNames(subdirectories(data));
 }
 
 /** Throws ProgramError if `path` is a URL or a file, or does not exist. */
@@ -106,10 +108,21 @@ function requireFolder(path: string): void {
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
   requireFolder(parameters.data);
-  const found = subdirectories(parameters.data);
-  checkClassFolders(parameters.data, found);
+  const { data } = parameters;
+  const all = distinctNames(subdirectories(data));
+  const heldOut = heldOutFolderOf(parameters);
+  const found = all.filter((name) => name !== heldOut);
+  checkClassFolders(data, found);
   const known = pretrainedLabels((await openImageModel(parameters)).config);
-  return isDeepStrictEqual(known?.toSorted(), found.toSorted()) ? known : undefined;
+  refuseAlikeClasses(found, data, [known ?? []]);
+  if (isDeepStrictEqual(known?.toSorted(), found.toSorted())) return known;
+  return found.length < all.length ? found : undefined;
+}
+
+/** The path of `validationData` below `data`, if it lies there. */
+function heldOutFolderOf({ data, validationData = data }: Parameters): string | undefined {
+  const path = relative(data, validationData);
+  return path === '' || path.split('/')[0] === '..' ? undefined : path;
 }
 
 /** The files from which the `imagefolder` loader of `datasets` takes the labels, instead of from the subdirectories. */
@@ -118,6 +131,16 @@ const labelFiles = ['metadata.csv', 'metadata.jsonl', 'metadata.parquet'];
 /** Throws ProgramError if the subdirectories of `folder` are probably not its classes. */
 function checkClassFolders(folder: string, found: readonly string[]): void {
   refuseSplitsAsClasses(folder, found);
+  // A class may well be named `valid`, but then it does not have the other classes as subdirectories.
+  const hasClasses = (name: string) => subdirectories(join(folder, name)).some((each) => found.includes(each));
+  const heldOut = found.find((name) => namesHeldOutSplit(name) && hasClasses(name));
+  if (heldOut !== undefined) {
+    const problem = `${join(folder, heldOut)} is named like held-out data, but would be trained as a class`;
+    throw new ProgramError(
+      'badData',
+      `${problem}; set validationData: ${join(folder, heldOut)}, or list the classes in classes`,
+    );
+  }
   const labelFile = labelFiles.find((name) => existsSync(join(folder, name)));
   if (labelFile !== undefined) {
     const problem = `${folder} has a ${labelFile}, but Hayate takes an image's class only from its subdirectory`;
@@ -131,33 +154,63 @@ function checkClassFolders(folder: string, found: readonly string[]): void {
 async function dataset(split: Split, parameters: Parameters): Promise<IndexedDataset> {
   const { augment, data, validationData } = parameters;
   const classes = await classesOf(parameters);
-  const transforms = (await openImageModel(parameters)).imageTransforms({ augment: augment && split === 'training' });
+  const transforms = (await openImageModel(parameters)).imageTransforms({
+    augment: augment === true && split === 'training',
+  });
   const open = (folder: string) => {
     requireFolder(folder);
     return imageFolder(folder, { transforms, ...(classes && { classes }) });
   };
   if (split === 'validation' && validationData !== undefined) {
     const images = open(validationData);
-    await summarize(split, validationData, images, Array(images.numSamples).keys(), true);
+    await summarize(split, validationData, images, Array(images.numSamples).keys(), true, undefined);
     return images;
   }
   const all = open(data);
   const hashes = sharedAcrossThreads(`hashes of the images in ${data}`, () => nameHashes(all));
-  const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
-  const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
-  await summarize(split, data, all, indices, split === 'training');
-  // A flip can change an image's class, such as that of an arrow, so the summary shows this default.
-  if (augment && split === 'training')
-    addSummary('training images are cropped and flipped at random, as augment is true');
+  const highest = sharedAcrossThreads(`highest hashes in ${data}`, () => highestOfClasses(all, hashes));
+  const { splitOf } = splitData(parameters, 'image', data, () => [hashes], highest);
+  const heldOut = heldOutFolderOf(parameters);
+  const isHeldOut = (index: number) => heldOut !== undefined && all.pathOf(index).startsWith(`${heldOut}/`);
+  const indices = Uint32Array.from(hashes.keys()).filter(
+    (index) => splitOf(hashes[index]!) === split && !isHeldOut(index),
+  );
+  if (split === 'training')
+    sharedAcrossThreads(`check of the images in ${data}`, () =>
+      checkTrainedPaths(
+        data,
+        all,
+        hashes.keys().filter((index) => !isHeldOut(index)),
+      ),
+    );
+  await summarize(split, data, all, indices, split === 'training', heldOut);
+  if (augment === undefined) noteNewDefault('images are not cropped and flipped at random', 'set augment: true');
   // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
   if (validationData === undefined) registerInput('rows', () => describeImages(data, all, indices));
   const getItem: IndexedDataset['getItem'] = (index, random) => all.getItem(indices[index]!, random);
   return { numSamples: indices.length, getItem, classes: all.classes };
 }
 
+/** Throws ProgramError if some of a class's images are in a folder such as `cat/test`. */
+function checkTrainedPaths(folder: string, { pathOf }: ImageFolder, indices: Iterable<number>): void {
+  const directories = new Set<string>();
+  for (const index of indices) {
+    const path = pathOf(index);
+    directories.add(dirname(path));
+    if (/\.(gif|jfif)$/i.test(path)) noteNewDefault('.gif and .jfif files are read', 'remove them');
+  }
+  const heldOut = [...directories].filter((directory) => directory.split('/').slice(1).some(namesHeldOutSplit));
+  if (heldOut.length === 0 || heldOut.length === directories.size) return;
+  const problem = `${join(folder, heldOut[0]!)} is named like held-out data, but would be trained`;
+  const advice =
+    'move such images to a folder of classes for validationData, or to train on them, rename their folders';
+  throw new ProgramError('badData', `${problem}; ${advice}`);
+}
+
 /**
  * Adds the classes of a split's images to the job's summary.
  * @param describesFolder whether to also report what is doubtful or ignored in the folder
+ * @param heldOut the subdirectory that `validationData` has taken
  */
 async function summarize(
   split: Split,
@@ -165,17 +218,16 @@ async function summarize(
   images: ImageFolder,
   indices: Iterable<number>,
   describesFolder: boolean,
+  heldOut: string | undefined,
 ): Promise<void> {
   const { classes, ignored, pathOf } = images;
   const summary = await sharedAcrossThreads(`summary of the ${split} images in ${folder}`, async () => {
     const sizes = new Map(classes.map((name) => [name, 0]));
-    const directories = new Set<string>();
     let total = 0;
     for (const index of indices) {
-      const directory = dirname(pathOf(index));
-      const name = directory.split('/', 1)[0]!;
+      const directory = pathOf(index).split('/', 1)[0]!;
+      const name = sizes.has(directory) ? directory : classNamed(directory, classes)!;
       sizes.set(name, sizes.get(name)! + 1);
-      directories.add(directory);
       total++;
     }
     const classSizes = [...sizes.values()];
@@ -186,7 +238,10 @@ async function summarize(
     if (!describesFolder) return { message: parts.join('; '), warning: undefined, classSizes };
     if (ignored.count > 0)
       parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
-    const doubts = doubtsAbout(folder, classes, [...directories]);
+    const unread = subdirectories(folder).filter((name) => name !== heldOut && !classNamed(name, classes));
+    const doubts: string[] = [];
+    if (unread.length > 0)
+      doubts.push(`the subdirectories ${textOf(unread)} are not read; list them in classes, or remove them`);
     const deep = await findDeepGrayImage(folder, images);
     if (deep !== undefined)
       doubts.push(
@@ -199,19 +254,14 @@ async function summarize(
   recordClassSizes(split, classes, summary.classSizes);
 }
 
-/** @param directories the paths below `folder` that hold images */
-function doubtsAbout(folder: string, classes: readonly string[], directories: readonly string[]): string[] {
-  const doubts: string[] = [];
-  const unknown = subdirectories(folder).filter((name) => !classes.includes(name));
-  if (unknown.length > 0)
-    doubts.push(`the subdirectories ${textOf(unknown)} are not read; list them in classes, or remove them`);
-  const splits = Map.groupBy(directories, splitNamedIn);
-  splits.delete('');
-  if (splits.size > 1) {
-    const examples = Array.from(splits.values(), ([first]) => first);
-    doubts.push(`${textOf(examples)} are all read, but look like splits; give data and validationData a folder each`);
-  }
-  return doubts;
+/** Returns the highest hash among the images of each class directory. */
+function highestOfClasses({ pathOf }: ImageFolder, hashes: Float64Array): number[] {
+  const highest = new Map<string, number>();
+  hashes.forEach((hash, index) => {
+    const directory = pathOf(index).split('/', 1)[0]!;
+    highest.set(directory, Math.max(highest.get(directory) ?? 0, hash));
+  });
+  return [...highest.values()];
 }
 
 /** Hashes each image's path below its class directory, so that an image keeps its split if its class is corrected. */

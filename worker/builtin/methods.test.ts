@@ -32,16 +32,16 @@ describe('fine-tuning methods', function () {
   afterEach(() => rmSync(folder, { recursive: true }));
 
   async function open(name: BuiltinName, model: string, rows: object[], more: object = {}) {
-    const [base, data, chatTemplate] = ['base', 'a.jsonl', 'a.jinja'].map((file) => join(folder, file));
+    const [base, data] = ['base', 'a.jsonl'].map((file) => join(folder, file));
     cpSync(fixture(model), base!, { recursive: true });
     cpSync(fixture('llama3/tokenizer.json'), join(base!, 'tokenizer.json'));
     writeFileSync(data!, rows.map((row) => JSON.stringify(row)).join('\n'));
-    writeFileSync(chatTemplate!, reference.template);
+    writeFileSync(join(base!, 'chat_template.jinja'), reference.template);
     // The template ends a turn with a full stop. Unless the model stops there, EOS would follow.
     writeFileSync(join(base!, 'generation_config.json'), '{"eos_token_id": [0, 28]}');
     const common = { model: base, data, validationData: data, learningRate: reference.learningRate };
     const program = await loadBuiltin(name);
-    const parameters = parseParameters(program, { ...common, ...(name === 'dpo' && { chatTemplate }), ...more });
+    const parameters = parseParameters(program, { ...common, ...more });
     const dataset = async () => (await program.data({ parameters } as never)) as IndexedDataset;
     const startOn = async (engine: 'wasm' | 'xla', settings?: Partial<EngineSettings>, batch?: Partial<BuildRequest>) =>
       await start(program, await openTestEngine(engine, settings), parameters, batch);
@@ -324,15 +324,20 @@ describe('fine-tuning methods', function () {
     });
 
     it('drops and counts rows with the label -1, unless that may be a class', async () => {
-      for (const more of [{}, { classes: ['entailment', 'neutral', 'contradiction'] }]) {
-        const { classes, y, message, warning } = await classify([-1, 2, 0, '-1.0', 1], more);
-        assert.deepEqual([classes?.length, y], [3, [2, 0, 1]]);
-        assert.match(message, /3 kept, 0 cut, 2 dropped/);
-        assert.match(warning!, /^training data: 2 of 5 rows were dropped, because -1 .*classes$/);
-      }
-      const ambiguous = await classify([-1, 0, 1]);
-      assert.deepEqual(ambiguous.y, [0, 1, 2]);
-      assert.match(ambiguous.warning!, /-1 is trained as a class/);
+      const named = await classify([-1, 2, 0, '-1.0', 1], { classes: ['entailment', 'neutral', 'contradiction'] });
+      assert.deepEqual([named.classes?.length, named.y], [3, [2, 0, 1]]);
+      assert.match(named.message, /3 kept, 0 cut, 2 dropped/);
+      assert.match(named.warning!, /^training data: 2 of 5 rows were dropped, because -1 .*classes$/);
+      const cycle = (classes: number, length: number) => Array.from({ length }, (_, at) => at % classes);
+      assert.deepEqual((await classify([-1, ...cycle(3, 19)])).y, cycle(3, 19));
+      await assert.rejects(classify([-1, ...cycle(3, 18)]), /has -1 in 5.3 % of the rows/);
+      assert.match((await classify([-1, ...cycle(2, 19)])).warning!, /-1 is trained as a class/);
+      await assert.rejects(
+        classify([-1, 0, 1]),
+        /set classes: \["0", "1"\]; to train them, set classes: \["-1", "0", "1"\]$/,
+      );
+      assert.deepEqual((await classify([-1, 0, 1], { classes: ['0', '1'] })).y, [0, 1]);
+      assert.deepEqual((await classify([-1, 0, 1], { classes: ['-1', '0', '1'] })).y, [0, 1, 2]);
       for (const { y, warning } of [await classify([-1, 1]), await classify([-1, 0], { classes: ['-1', '0'] })])
         assert.deepEqual([y, warning], [[0, 1], undefined]);
       await assert.rejects(classify([-1, 0, 1], { classes: ['bad', 'fair', 'good'] }), /has '-1', and not/);

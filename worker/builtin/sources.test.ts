@@ -163,13 +163,10 @@ describe('the sources of a built-in program', function () {
     assert.match(lines.at(-1)!, /^validation data: 5 rows.*; 3 rows also in the training data$/);
   });
 
-  it('count the validation pairs whose prompt is also trained', async () => {
+  it('count the pairs of validationData whose prompt is also trained', async () => {
     const pairs = (prompt: unknown, answers: string) =>
       answers.split('').map((chosen) => ({ prompt, chosen, rejected: 'z' }));
     const lineOf = async (given: object) => (await open(given, 'dpo')).lines.at(-1)!;
-    // The validation split contains only two of the answers to x: e and i.
-    const shared = await lineOf({ data: write('a.jsonl', pairs('x', 'abcei')) });
-    assert.match(shared, /^validation data: 2 rows.*; 2 pairs with a prompt that is also in the training data$/);
     const separate = await lineOf({ data: write('a.jsonl', [...pairs('x', 'ei'), ...pairs('xa', 'b')]) });
     assert.match(separate, /^validation data: 2 rows.* padding$/);
     const chat = (content: string) => [{ role: 'user', content }];
@@ -292,7 +289,7 @@ describe('the sources of a built-in program', function () {
         {
           data: write(
             'e.jsonl',
-            [false, true].map((label) => ({ prompt: 'a', completion: 'b', label })),
+            [false, true].map((train) => ({ prompt: 'a', completion: 'b', train })),
           ),
         },
         /data has too few rows \(1\) for a validationSplit of 0.1/,

@@ -1,19 +1,22 @@
 import { z } from 'zod';
-import { classNamed, normalizedLabel } from '../data/text/documents.ts';
+import { classNamed, isSameName, normalizedLabel } from '../data/class-names.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
 import { sourceOf } from '../data/text/tokenizer.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
+import { formatPercent } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { defineTraining } from '../program/define.ts';
 import { areIndices, indicesOf, isNumber, mapLabels, noLabel, withoutNoLabel } from './class-labels.ts';
 import {
   buildOptions,
   checkCombinations,
+  classesLine,
   classesParameter,
   maxSkippedSamples,
   openModel,
   optimizer,
   recordClassSizes,
+  refuseAlikeClasses,
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
@@ -70,7 +73,7 @@ export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { shape, labels = { found: ['LABEL_0', 'LABEL_1'], declared: [], lists: [] } } =
+    const { shape, labels = { found: ['LABEL_0', 'LABEL_1'], rows: new Map(), declared: [], lists: [] } } =
       await data.describe(parameters);
     return build(tf, { ...shape, labels: await classesOf(parameters, labels), ...buildOptions(parameters) });
   },
@@ -99,6 +102,9 @@ async function modelMaxLength(parameters: Parameters): Promise<number> {
   return typeof length === 'number' && length >= 2 ? Math.floor(length) : Infinity;
 }
 
+/** Datasets such as SNLI have a few rows with the label -1. Many such rows may be a class, as in -1, 0 and 1. */
+const maxUnlabelledShare = 0.05;
+
 const isCut = (parameters: Parameters) => parameters.data.some(({ maxRows }) => maxRows !== undefined);
 
 /**
@@ -106,14 +112,12 @@ const isCut = (parameters: Parameters) => parameters.data.some(({ maxRows }) => 
  * returns the model's order, so that its classification head can be reused.
  * @throws ProgramError if the labels do not look like classes
  */
-async function classesOf(parameters: Parameters, { found, declared }: Labels): Promise<string[]> {
+async function classesOf(parameters: Parameters, { found, rows, declared, lists }: Labels): Promise<string[]> {
   if (parameters.classes !== undefined) return parameters.classes;
-  const refuse = (problem: string, advice: string) => {
-    const column = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
-    return new ProgramError('badData', `${column} ${problem}; ${advice}`);
-  };
+  const column = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
+  const refuse = (problem: string, advice: string) => new ProgramError('badData', `${column} ${problem}; ${advice}`);
   const labelled = withoutNoLabel(found);
-  const undeclared = labelled.filter((label) => !declared.includes(label));
+  const undeclared = labelled.filter((label) => !declared.some((name) => isSameName(name, label)));
   if (declared.length > 0 && undeclared.some(isNumber))
     throw refuse(
       'has class names in some files and numbers in others',
@@ -138,6 +142,16 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
     throw refuse(`has only ${textOf(present)}`, advice);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
+  refuseAlikeClasses(own, column, [known, ...lists]);
+  const unlabelledShare = (rows.get(noLabel) ?? 0) / rows.values().reduce((sum, count) => sum + count, 0);
+  const areNumbered = declared.length === 0 && labelled.length > 1 && areIndices(labelled);
+  if (areNumbered && unlabelledShare > maxUnlabelledShare && !known.includes(noLabel)) {
+    const indices = indicesOf(labelled);
+    throw refuse(
+      `has -1 in ${formatPercent(unlabelledShare)} of the rows, which may mean no label, or be a class`,
+      `to drop these rows, set ${classesLine(indices)}; to train them, set ${classesLine([noLabel, ...indices])}`,
+    );
+  }
   const isAll = (values: string[]) => {
     if (values.length !== own.length) return false;
     const matched = new Set(own.map((name) => classNamed(name, values)));

@@ -1,20 +1,39 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
+import { distinctNames } from '../data/class-names.ts';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
-import { dataScope, sharedAcrossThreads, type TrainingText, withScope } from '../data/scope.ts';
+import {
+  addSummary,
+  dataScope,
+  noteNewDefault,
+  sharedAcrossThreads,
+  type TrainingText,
+  withScope,
+} from '../data/scope.ts';
+import { type FileRole, openFiles } from '../data/shards/files.ts';
 import { type Corpus, usesChatTemplate } from '../data/text/corpus.ts';
-import type { TextFormat } from '../data/text/documents.ts';
-import { planPairs } from '../data/text/packing.ts';
-import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
+import type { RowFormat, TextFormat } from '../data/text/documents.ts';
+import { textExtensions } from '../data/text/rows.ts';
+import {
+  countPacked,
+  hasPairs,
+  packedShape,
+  rowLengthsOf,
+  type SampleOptions,
+  type SampleShape,
+} from '../data/text/samples.ts';
+import { groupedHashes } from '../data/text/split-hashes.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
+import { formatCount, formatInteger } from '../format.ts';
 import { causalModelTypes, contextLengthOf } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
+import { longestToFit, looserPacking, shorterLengthsOf } from './sample-shape.ts';
 import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
 export const textParameters = fineTuningParameters.extend({
@@ -26,6 +45,7 @@ export const textParameters = fineTuningParameters.extend({
 type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData'> & {
   data: Source[];
   validationData?: Source[] | undefined;
+  chatTemplate?: string | undefined;
 };
 
 export const openLanguageModel = (parameters: Parameters) => openModel(parameters, causalModelTypes());
@@ -35,6 +55,8 @@ export const openChatTokenizer = async (parameters: Parameters) => (await openLa
 export interface Labels {
   /** The distinct labels of the rows. */
   found: readonly string[];
+  /** The number of rows with each label, as it is written. */
+  rows: ReadonlyMap<string, number>;
   /** The classes that the files name in their metadata. */
   declared: readonly string[];
   /** The lists of classes in the metadata of the training files, followed by those of the validation files. */
@@ -46,7 +68,7 @@ interface TextTask<P> {
   isPacked: (parameters: P) => boolean;
   /** Whether the rows are packed although the user has not asked for packing. Default: false. */
   packsByDefault?: (parameters: P) => boolean;
-  /** A further limit of the default `sequenceLength`. */
+  /** A further limit of the default `sequenceLength`. If it is set, longer rows are cut, as a classifier's are. */
   maxLength?: (parameters: P) => Promise<number>;
   samples: (
     corpus: Corpus,
@@ -57,7 +79,7 @@ interface TextTask<P> {
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
-/** Limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut anywhere. */
+/** The usual limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut anywhere. */
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 
@@ -66,63 +88,71 @@ interface DataDescription {
   /** `labels` and `validated` are missing if the data cannot be read. */
   labels?: Labels;
   /** The first source that has validation rows. `includes` tells which of its rows they are. */
-  validated?: { source: Source; hasChats: boolean; includes: (row: number) => boolean } | undefined;
+  validated?: { source: Source; rowFormat: RowFormat; includes: (row: number) => boolean } | undefined;
 }
 
 export function textData<P extends Parameters>(task: TextTask<P>) {
   /** Opens the data sources. Rows are split before packing, so no document is in both training and validation data. */
   async function open(parameters: P) {
     const common = await task.corpusOptions(parameters);
-    const openAll = (sources: readonly Source[]) =>
+    const rowFormatOf = ({ format, columns, maxRows }: Source): RowFormat => ({
+      format: format ?? common.format,
+      columns,
+      maxRows,
+      isBuiltin: true,
+      // A source's own format keeps its strings plain, in a mixture whose other sources need the template.
+      appliesTemplate: parameters.chatTemplate !== undefined && format !== 'prompt-completion',
+    });
+    const openAll = (sources: readonly Source[], role: FileRole) =>
       Array.fromAsync(sources, async (source, at) => {
-        const { format = common.format, columns, maxRows, weight } = source;
-        const opened = await openCorpus(locationOf(source), { ...common, format, columns, maxRows });
+        const { format, ...others } = rowFormatOf(source);
+        const opened = await openCorpus(locationOf(source), { ...common, format, ...others }, role);
         const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
-        return { ...opened, source, format, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
+        const suffix = sources.length > 1 ? ` ${at + 1} (${name})` : '';
+        return { ...opened, source, format, weight: source.weight, suffix };
       });
-    const data = await openAll(parameters.data);
-    const validationData = await openAll(parameters.validationData ?? []);
-    const sources = [...data, ...validationData];
-    const key = data.map(({ corpus }) => [corpus.checksum, corpus.numRows]);
-    const corpora = data.map(({ corpus }) => corpus);
-    // The tokens of pairs also differ in the rejected answer, so compare only their prompts.
-    const chats = corpora.filter(usesChatTemplate).map((corpus) => ({
-      splitHashes: corpus.splitHashes,
-      fullHashes: hasPairs(corpus) ? corpus.promptHashes : corpus.rowHashes,
-    }));
-    const hashes = () => corpora.map(({ splitHashes }) => splitHashes);
-    const { splitOf, isInData } = splitData(parameters, 'row', key, hashes, chats);
-    dataScope().text = {
-      hasChats: chats.length > 0,
-      unpackedSamples: task.packsByDefault?.(parameters) ? countTrainingRows(data, splitOf) : undefined,
-      plainSources: plainSourcesAmong(data),
-    };
-    // Pairs are split by prompt and chosen answer, so the pairs of one prompt can be in both splits.
-    const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
-      sortedHashes(
-        data.map(({ corpus }) =>
-          corpus.promptHashes.filter((_, row) => splitOf(corpus.splitHashes[row]!) === 'training'),
-        ),
-      ),
+    const unsplit = await openAll(parameters.data, { heldOut: await filesOf(parameters.validationData ?? []) });
+    const validationData = await openAll(parameters.validationData ?? [], { isValidation: true });
+    const corpora = unsplit.map(({ corpus }) => corpus);
+    const allCorpora = [...corpora, ...validationData.map(({ corpus }) => corpus)];
+    const isText = corpora.every(({ formats }) => formats.join() === 'text');
+    const { padded, maxLength, neverCuts } = await lengthsOf(
+      parameters,
+      allCorpora,
+      isText,
+      await task.maxLength?.(parameters),
     );
+
+    const key = [corpora.map(({ checksum, numRows }) => [checksum, numRows]), neverCuts && padded.sequenceLength];
+    const hashes = splitHashesOf(parameters, corpora, key, neverCuts ? padded.sequenceLength : Infinity);
+    const data = unsplit.map((opened, at) => ({ ...opened, splitHashes: hashes[at]! }));
+    const classes = classStatisticsOf(corpora);
+    const { splitOf, isInData } = splitData(parameters, 'row', key, () => hashes, classes.highestHashes);
+    const text: TrainingText = { hasChats: corpora.some(usesChatTemplate), plainSources: plainSourcesAmong(data) };
+    dataScope().text = text;
+    const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
+      sortedHashes(validationData.length === 0 ? [] : corpora.map(({ promptHashes }) => promptHashes)),
+    );
+    const separate = validationData.map((opened) => ({ ...opened, splitHashes: opened.corpus.splitHashes }));
     const partsOf = (split: Split, shape: SampleShape) => {
       const isSeparate = split === 'validation' && validationData.length > 0;
       const isHeldOut = split === 'validation' && !isSeparate;
-      return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, files, source, weight, suffix }) => {
-        const { splitHashes } = corpus;
+      return (isSeparate ? separate : data).flatMap((opened) => {
+        const { corpus, splitHashes, tokenizer, files, source, weight, suffix } = opened;
         const includes = (row: number) => isSeparate || splitOf(splitHashes[row]!) === split;
         // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
         const isInOtherSplit = splitHashes.length > 0 && !splitHashes.some((_, row) => includes(row));
         if (isInOtherSplit && (isHeldOut || weight === undefined)) return [];
         const trainedRows = isSeparate ? splitHashes.filter(isInData).length : 0;
-        const hasTrainedPrompt = (hash: number, row: number) => includes(row) && includesHash(promptsInTraining, hash);
-        const trainedPrompts = split === 'validation' ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
+        const hasTrainedPrompt = (hash: number) => includesHash(promptsInTraining, hash);
+        const trainedPrompts = isSeparate ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
         const name = `${split} data${suffix}`;
         const options = {
           name,
           files,
           tokenizer,
           padId: 0,
+          neverCuts,
           includes,
           isHeldOut,
           trainedRows,
@@ -132,19 +162,19 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };
-    const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
-    const limit = Math.min(isText ? maxTextLength : maxRowLength, (await task.maxLength?.(parameters)) ?? Infinity);
-    const maxLength = parameters.sequenceLength ?? (await withinContext(limit, parameters));
-    const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => paddedLengthOf(corpus))));
-    const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
+    if (task.maxLength === undefined && !isText) text.shorterLengths = shorterLengthsFor(allCorpora, shape);
     const labels = {
-      found: [...new Set(corpora.flatMap((corpus) => corpus.labels))],
-      declared: [...new Set(corpora.flatMap((corpus) => corpus.classLists.flat()))],
-      lists: sources.flatMap(({ corpus }) => corpus.classLists),
+      found: distinctNames(corpora.flatMap((corpus) => corpus.labels)),
+      rows: classes.rows,
+      declared: distinctNames(corpora.flatMap((corpus) => corpus.classLists.flat())),
+      lists: allCorpora.flatMap(({ classLists }) => classLists),
     };
+    // With plain text or weights, the number of steps does not follow from the rows.
+    const hasOnlyRows = data.every(({ corpus, weight }) => !corpus.formats.includes('text') && weight === undefined);
     const samples = async (split: Split) => {
-      const selected = partsOf(split, shape);
+      const mayLoosen = split === 'training' && hasOnlyRows && task.packsByDefault?.(parameters);
+      const selected = partsOf(split, mayLoosen ? withEnoughSteps(partsOf, shape, key) : shape);
       registerInput('rows', () => {
         const hashes = selected.map(({ corpus, options }) =>
           corpus.rowHashes.filter((_, row) => options.includes(row)),
@@ -162,7 +192,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const [first] = partsOf('validation', shape);
     const validated = first && {
       source: first.source,
-      hasChats: first.corpus.hasChats,
+      rowFormat: { ...rowFormatOf(first.source), hasChats: first.corpus.hasChats },
       includes: first.options.includes,
     };
     return { description: { shape, labels, validated }, samples };
@@ -205,12 +235,100 @@ interface OpenedSource {
   tokenizer: Tokenizer;
 }
 
-/** Returns undefined if a source has plain text or a weight, because its samples then do not follow from its rows. */
-function countTrainingRows(data: readonly OpenedSource[], splitOf: (hash: number) => Split): number | undefined {
-  if (data.some(({ corpus, source }) => corpus.formats.includes('text') || source.weight !== undefined))
-    return undefined;
-  const isTrained = (hash: number) => !Number.isNaN(hash) && splitOf(hash) === 'training';
-  return data.reduce((count, { corpus }) => count + corpus.splitHashes.filter(isTrained).length, 0);
+/** Lists the files of validation data. An error is left to the later call that reads them, after the training data. */
+async function filesOf(sources: readonly Source[]): Promise<string[]> {
+  const list = async (source: Source) =>
+    await openFiles(locationOf(source), textExtensions, {}, { isValidation: true });
+  const lists = await Array.fromAsync(sources, (source) => list(source).catch(() => []));
+  return lists.flat().map(({ name }) => name);
+}
+
+/**
+ * Returns the length that fits the rows, and the length up to which packing may choose a longer one.
+ * @param cutLength the length at which a classifier cuts its texts
+ */
+async function lengthsOf(
+  parameters: Parameters,
+  corpora: readonly Corpus[],
+  isText: boolean,
+  cutLength: number | undefined,
+) {
+  const { sequenceLength } = parameters;
+  if (sequenceLength !== undefined) return { padded: { sequenceLength }, maxLength: sequenceLength, neverCuts: false };
+  const contextLength = await withinContext(Infinity, parameters);
+  const usual = Math.min(isText ? maxTextLength : maxRowLength, contextLength, cutLength ?? Infinity);
+  const needed = Math.min(usual, roundedUp(Math.max(...corpora.map(longestOf))));
+  if (cutLength !== undefined) return { padded: { sequenceLength: needed }, maxLength: usual, neverCuts: false };
+
+  const rowLengths = corpora.map(rowLengthsOf);
+  if (rowLengths.some((lengths) => lengths.some((length) => length > usual)))
+    noteNewDefault(`no row is cut at ${formatInteger(usual)} tokens`, `set sequenceLength: ${usual}`);
+  const longest = longestToFit(rowLengths, usual, contextLength);
+  const fitted = longest === undefined ? needed : Math.min(contextLength, roundedUp(longest));
+  return { padded: { sequenceLength: fitted }, maxLength: Math.max(usual, fitted), neverCuts: true };
+}
+
+function shorterLengthsFor(corpora: readonly Corpus[], { sequenceLength }: SampleShape) {
+  // A dataset is refused if no row keeps a trained token, and both sides of a pair need one.
+  const minLengthOf = (corpus: Corpus) =>
+    (hasPairs(corpus) ? 2 : 1) * corpus.firstLabels.reduce((least, at) => Math.min(least, at), Infinity);
+  const shorter = shorterLengthsOf(corpora.map(rowLengthsOf), Math.max(...corpora.map(minLengthOf)), sequenceLength);
+  return shorter.filter((each) => !mayReturnNanWithMask(each.sequenceLength));
+}
+
+/** Returns the hashes that split each corpus. A row above `maxLength` has none, so that it is never held out. */
+function splitHashesOf(
+  parameters: Parameters,
+  corpora: readonly Corpus[],
+  key: unknown,
+  maxLength: number,
+): Float64Array[] {
+  if (parameters.validationData !== undefined || parameters.validationSplit === 0)
+    return corpora.map(({ splitHashes }) => splitHashes);
+  return sharedAcrossThreads(JSON.stringify(['grouped hashes', key]), () => {
+    const grouped = groupedHashes(corpora);
+    if (grouped.some((hashes, at) => hashes.some((hash, row) => !Object.is(hash, corpora[at]!.splitHashes[row]))))
+      noteNewDefault(
+        'pairs with one prompt share a split, and chats with different system messages need not, so validation may have rows that were trained',
+      );
+    for (const [at, hashes] of grouped.entries())
+      rowLengthsOf(corpora[at]!).forEach((length, row) => length > maxLength && (hashes[row] = Number.NaN));
+    return grouped;
+  });
+}
+
+/** Adds up a classifier's labels over all sources. */
+function classStatisticsOf(corpora: readonly Corpus[]) {
+  const rows = new Map<string, number>();
+  const highest = new Map<string, number>();
+  for (const { labels, labelStatistics } of corpora) {
+    for (const [at, label] of labels.entries()) {
+      rows.set(label, (rows.get(label) ?? 0) + labelStatistics[at]!.rows);
+      highest.set(label, Math.max(highest.get(label) ?? 0, labelStatistics[at]!.highestHash));
+    }
+  }
+  return { rows, highestHashes: [...highest.values()] };
+}
+
+type PartsOf = (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[];
+
+/** Lowers the rows per sample if packing would leave too few steps. The model's own limit can stay as it is. */
+function withEnoughSteps(partsOf: PartsOf, shape: SampleShape, key: unknown): SampleShape {
+  const { length } = dataScope();
+  const samplesWith = (maxDocuments: number) =>
+    partsOf('training', { ...shape, maxDocuments }).reduce(
+      (sum, { corpus, options }) => sum + countPacked(corpus, options),
+      0,
+    );
+  const maxDocuments = sharedAcrossThreads(
+    JSON.stringify(['looser packing', key, shape]),
+    () => length && looserPacking(length, shape.maxDocuments ?? shape.sequenceLength, samplesWith),
+  );
+  if (maxDocuments === undefined) return shape;
+  const message = `a sample holds at most ${formatCount(maxDocuments, 'row')}, so that the job has enough steps`;
+  addSummary(`training data: ${message}`);
+  noteNewDefault(message, 'set packing: true');
+  return { ...shape, maxDocuments };
 }
 
 function plainSourcesAmong(data: readonly OpenedSource[]): NonNullable<TrainingText['plainSources']> {
@@ -223,7 +341,7 @@ function plainSourcesAmong(data: readonly OpenedSource[]): NonNullable<TrainingT
 }
 
 /** The columns that would become a part of a chat's prompt, although plain text does not use them. */
-const otherPromptColumns = ['prompt', 'input', 'history', 'messages', 'conversations'];
+const otherPromptColumns = ['prompt', 'input', 'context', 'history', 'messages', 'conversations'];
 
 /** Maps the columns of a plain prompt and its answers to the columns that make a chat of the same texts. */
 function columnsOfChats(columns: NonNullable<Source['columns']>, corpus: Corpus): Source['columns'] {
@@ -242,11 +360,7 @@ function columnsOfChats(columns: NonNullable<Source['columns']>, corpus: Corpus)
  * `maxDocuments` is the largest value that any training dataset needs. If the data consists of preference pairs,
  * `maxDocuments` also covers the validation datasets.
  */
-function commonShape(
-  partsOf: (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[],
-  padded: SampleShape,
-  maxLength: number,
-): SampleShape {
+function commonShape(partsOf: PartsOf, padded: SampleShape, maxLength: number): SampleShape {
   const [largest, ...others] = partsOf('training', padded).sort((a, b) => tokensOf(b.corpus) - tokensOf(a.corpus));
   const { sequenceLength, maxDocuments } = packedShape(largest!.corpus, largest!.options, maxLength);
   if (hasPairs(largest!.corpus)) others.push(...partsOf('validation', padded));
@@ -258,20 +372,20 @@ function commonShape(
 }
 
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
-const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
-/** The length of the longest sequence or preference pair, rounded up to suit tensor cores and cuDNN. */
-function paddedLengthOf(corpus: Corpus): number {
+/** The length of the longest sequence or preference pair. */
+function longestOf(corpus: Corpus): number {
   const { ends } = corpus;
-  const longest = hasPairs(corpus)
-    ? sharedAcrossThreads(`longest pair ${corpus.checksum}`, () => planPairs(corpus, everything).longest)
-    : ends.reduce((most, end, at) => Math.max(most, end - (ends[at - 1] ?? 0) - 1), 0);
+  if (hasPairs(corpus)) return rowLengthsOf(corpus).reduce((most, length) => Math.max(most, length), 0);
+  return ends.reduce((most, end, at) => Math.max(most, end - (ends[at - 1] ?? 0) - 1), 0);
+}
+
+/** Rounds a length up to suit tensor cores and cuDNN. */
+function roundedUp(longest: number): number {
   const multiple = longest > 256 ? 64 : 8;
   const length = multiple * Math.max(1, Math.ceil(longest / multiple));
   return mayReturnNanWithMask(length) ? length + multiple : length;
 }
-
-const everything = { sequenceLength: Infinity, includes: () => true };
 
 async function withinContext(length: number, parameters: Parameters): Promise<number> {
   const { config } = await openModel(parameters);

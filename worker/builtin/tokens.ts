@@ -27,7 +27,7 @@ export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParamet
 export async function fileTokens(parameters: TokenParameters, file: string): Promise<IndexedDataset> {
   const { sequenceLength, vocabularySize } = parameters;
   // `file` may be a folder, a glob or a URL with a query, so judge by the names of the files themselves.
-  const names = (await openFiles(file, /\.bin$/, {})).map(({ name }) => nameOf(name));
+  const names = (await openFiles(file, /\.bin$/i, {})).map(({ name }) => nameOf(name));
   const isBinary = names.some((name) => name.endsWith('.bin'));
   const dataset = await tokenDataset(file, { sequenceLength, dtype: isBinary ? 'uint16' : 'uint8' });
   // Read as uint16, a wider id becomes its low bits, followed by its high bits, which are 0 to 3 in any vocabulary.

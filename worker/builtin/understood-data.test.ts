@@ -142,9 +142,9 @@ describe('what the built-in programs understand of their data', function () {
 
     it('warns if the files name different classes, until classes merges them', async () => {
       const warning = /only some of the files name the classes .*'Neg'.*set classes/;
-      assert.match((await classify([named, capitals])).warnings, warning);
+      await assert.rejects(classify([named, capitals]), /"neg" and "Neg", which differ only in case/);
       assert.match((await classify(named, { validationData: capitals })).warnings, warning);
-      assert.match((await classify([named, withLabels('Neg')])).warnings, warning);
+      assert.match((await classify([named, withLabels('mixed')])).warnings, /only some of the files name .*'mixed'/);
       assert.doesNotMatch((await classify([named, reordered])).warnings, /only some/);
       const merged = await classify([named, capitals], { classes: ['neg', 'pos', 'absent'] });
       assert.deepEqual((await merged.labels())[0], both.flat());
@@ -245,7 +245,31 @@ describe('what the built-in programs understand of their data', function () {
       assert.equal(await warningOf(withLabels(2, 1, 0), { classes: ['a', 'b', 'c'] }), '');
       assert.equal(await warningOf(withLabels('fair', 'bad', 'good')), '');
       assert.match(await warningOf(withLabels(1, 2), { classes: ['a', 'b', 'c'] }), /0 is 'a', but no row has 0/);
-      assert.match(await warningOf(withLabels('Yes', 'no', 'yes')), /'Yes', 'yes' \] are trained as different classes/);
+    });
+
+    it('refuses classes that differ only in case, and follows either line of its advice', async () => {
+      const data = withLabels('Yes', 'no', 'yes');
+      await assert.rejects(
+        classify(data),
+        /set classes: \["Yes", "no"\]; if not, set classes: \["Yes", "no", "yes"\]$/,
+      );
+      const labelsWith = async (...classes: string[]) => (await (await classify(data, { classes })).labels())[0];
+      assert.deepEqual(await labelsWith('Yes', 'no'), ['Yes', 'no', 'Yes']);
+      assert.deepEqual(await labelsWith('Yes', 'no', 'yes'), ['Yes', 'no', 'yes']);
+    });
+
+    it('takes both spellings of an accent for one class, and keeps a lone spelling', async () => {
+      const [composed, decomposed] = ['n\u00e9gatif', 'ne\u0301gatif'];
+      const mixed = await classify(withLabels(decomposed, 'positif', composed));
+      assert.deepEqual((await mixed.labels())[0], [composed, 'positif', composed]);
+      assert.deepEqual((await classify(withLabels(decomposed, 'positif'))).classes, [decomposed, 'positif']);
+    });
+
+    it('trains a class whose only row the split would hold out', async () => {
+      // Of these texts, only xe and xi have a hash below 0.1.
+      const rows = ['xa', 'xb', 'xe', 'xi'].map((text) => ({ text, label: text === 'xe' ? 'rare' : 'usual' }));
+      const { labels } = await classify(write('a.jsonl', rows), { validationData: undefined });
+      assert.deepEqual(await labels(), [['usual', 'usual', 'rare'], ['usual']]);
     });
 
     it('refuses the first rows of a sorted file if they have one class, and warns if they lack any', async () => {
@@ -270,9 +294,17 @@ describe('what the built-in programs understand of their data', function () {
         await warningsWith({ validationData: rowsOf('few.jsonl', 'ac') }),
         /^validation data: no rows of 6 of the 8 trained classes \("b", "d", "e", "f", "g", …\), .*to validationData$/,
       );
+      await assert.rejects(
+        warningsWith({ validationData: undefined, validationSplit: 1 }),
+        /as every class is trained/,
+      );
       assert.match(
-        await warningsWith({ validationData: undefined, validationSplit: 1 }),
-        /no rows of 7 of the 7 trained classes .*; raise validationSplit, or set validationData$/,
+        await warningsWith({
+          data: [...data, write('more.jsonl', [{ text: 'z', label: 'a' }])],
+          validationData: undefined,
+          validationSplit: 1,
+        }),
+        /no rows of 7 of the 8 trained classes .*; raise validationSplit, or set validationData$/,
       );
     });
 
@@ -310,7 +342,6 @@ describe('what the built-in programs understand of their data', function () {
       const { lines, warnings } = await classify(data, { validationData: folderOf('others', 'train') });
       assert.deepEqual(lines, [
         'training data: 3 images from vehicles; 2 classes: "bus" (1), "train" (2); ignored: 1, such as "a.heic"',
-        'training images are cropped and flipped at random, as augment is true',
         'validation data: 1 image from others; 2 classes: "bus" (0), "train" (1)',
         'validation data: no images of 1 of the 2 trained classes ("bus")',
       ]);
@@ -319,7 +350,7 @@ describe('what the built-in programs understand of their data', function () {
         `${lines.at(-1)}, so the metrics may look too good; add images of every class to validationData`,
       );
       assert.equal((await classify(data)).warnings, '');
-      const heldOut = await classify(data, { validationData: undefined, validationSplit: 1, augment: false });
+      const heldOut = await classify(data, { validationData: undefined, validationSplit: 1 });
       assert.match(heldOut.lines.join('\n'), /^training data: 2 images.*\nvalidation data: 1 image/);
     });
 
@@ -420,10 +451,47 @@ describe('what the built-in programs understand of their data', function () {
       }
     });
 
-    it('warns of splits within the classes, and of subdirectories that it does not read', async () => {
-      const data = folderOf('a', 'cat/train', 'cat/test', 'dog', 'cow');
-      const { warnings } = await classify(data, { classes: ['cat', 'dog'] });
-      assert.match(warnings, /'cow' \] are not read.*'cat\/test', 'cat\/train' \] are all read, but look like splits/);
+    it('warns of subdirectories that it does not read', async () => {
+      const { warnings } = await classify(folderOf('a', 'cat', 'dog', 'cow'), { classes: ['cat', 'dog'] });
+      assert.match(warnings, /'cow' \] are not read/);
+    });
+
+    it('trains no held-out images', async () => {
+      await assert.rejects(classify(folderOf('a', 'cat', 'cat/test', 'dog')), /cat\/test is named like held-out data/);
+      const data = folderOf('b', 'cat', 'dog', 'test/cat', 'test/dog');
+      await assert.rejects(classify(data), /trained as a class; set validationData: \S+b\/test,/);
+      const { labels, warnings } = await classify(data, { validationData: join(data, 'test') });
+      assert.deepEqual(
+        [await labels(), warnings],
+        [
+          [
+            ['cat', 'dog'],
+            ['cat', 'dog'],
+          ],
+          '',
+        ],
+      );
+      assert.deepEqual((await classify(folderOf('c', 'invalid', 'valid/web-dev'))).classes, ['invalid', 'valid']);
+    });
+
+    it('joins the spellings of a class, but not its cases, and reads .gif and .jfif', async () => {
+      const data = folderOf('a', 'caf\u00e9', 'cafe\u0301', 'tea');
+      cpSync(join(data, 'tea/2.jpg'), join(data, 'tea/3.JFIF'));
+      await libvips()(join(data, 'tea/2.jpg')).toFile(join(data, 'tea/4.gif'));
+      assert.deepEqual((await (await classify(data)).labels())[0], ['caf\u00e9', 'caf\u00e9', 'tea', 'tea', 'tea']);
+      await assert.rejects(classify(folderOf('b', 'Cat', 'cat', 'dog')), /"Cat" and "cat", which differ only in case/);
+    });
+
+    it('crops and flips images only if augment is set', async () => {
+      const data = folderOf('a', 'left', 'right');
+      const { first } = await classify(data);
+      assert.deepEqual(await first(), await first());
+      const augmented = await classify(data, { augment: true });
+      const images = await Array.fromAsync(
+        { length: 16 },
+        async () => (await augmented.first()) as unknown as Uint8Array,
+      );
+      assert.ok(new Set(images.map((pixels) => pixels.join())).size > 1);
     });
 
     it('exports the interpolation that it has trained with', async () => {
@@ -436,23 +504,6 @@ describe('what the built-in programs understand of their data', function () {
     });
   });
 
-  it('warns if the input of chats is in their system message, but not for copies or other rejected answers', async () => {
-    const model = modelWith('llama3');
-    server.write('llama3/generation_config.json', '{"eos_token_id": [0, 28]}');
-    const chatTemplate = server.write('a.jinja', '{% for m in messages %}{{ m.content }}.{% endfor %}');
-    const warningOf = async (name: BuiltinName, rowOf: (answer: string, input: string) => object) => {
-      const rows = 'abcdefghijklmnopqrstuvw'
-        .split('')
-        .flatMap((answer) => ['y', 'z'].map((input) => rowOf(answer, input)));
-      return (await open(name, { model, chatTemplate, data: write('a.jsonl', rows) })).warnings;
-    };
-    const warning = /^4 of the 4 validation rows .* ignores the system message.*set validationData$/;
-    assert.match(await warningOf('causal-lm', (completion, system) => ({ system, prompt: 'x', completion })), warning);
-    assert.match(await warningOf('dpo', (chosen, system) => ({ system, prompt: 'x', chosen, rejected: 'z' })), warning);
-    assert.equal(await warningOf('causal-lm', (completion) => ({ system: 's', prompt: 'x', completion })), '');
-    assert.equal(await warningOf('dpo', (chosen, rejected) => ({ system: 's', prompt: 'x', chosen, rejected })), '');
-  });
-
   it('warns of a string that looks like messages, and makes no chats of the other rows', async () => {
     const completion = JSON.stringify([{ role: 'assistant', content: 'a' }]);
     const data = write('a.jsonl', [
@@ -463,10 +514,13 @@ describe('what the built-in programs understand of their data', function () {
     assert.match(warnings, /looks like messages in 1 row, but is a string, and so is read as text/);
   });
 
-  it('counts the rows that a column excludes, and those with an empty answer', async () => {
-    const data = server.write('a.csv', 'prompt,completion,label\na,b,True\na,,True\na,c,False\na,d,False');
+  it('counts the rows that a column excludes, and leaves out those with a blank answer', async () => {
+    const data = server.write('a.csv', 'prompt,completion,train\na,b,True\na, ,True\na,c,False\na,d,False');
     const { lines } = await open('causal-lm', { model: modelWith('llama3'), data, validationData: data });
-    assert.match(lines[0]!, /; 1 row with an empty answer; 2 rows excluded by the column label$/);
+    assert.match(
+      lines[0]!,
+      /1 kept, .*2 marked as not trained, 1 left out because the answer is blank;.* 2 rows excluded by the column train$/,
+    );
   });
 
   it('reads the .bin files of a folder or a signed URL as uint16, and refuses wider ids', async () => {

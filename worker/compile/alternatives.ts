@@ -1,6 +1,8 @@
 import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import { minQuantizationSpeedup } from '../communication/schedule/advice.ts';
 import { elementsOf } from '../engine/tensor.ts';
+import { formatCount } from '../format.ts';
+import type { ShorterLength } from '../graph/example.ts';
 import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
 import { smallestWorldSize } from './budget/fewest-ranks.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
@@ -9,7 +11,7 @@ import { maxForwardSegments } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
 import { workingShards } from './planned-sharding.ts';
-import type { Planner } from './planner.ts';
+import { Planner } from './planner.ts';
 import { stepWork } from './step-work.ts';
 import { timeOfUpdate } from './update-operations.ts';
 
@@ -153,8 +155,13 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     const savedBytes = activationBytes / 2 + (isQuantized ? 0 : (2 * frozen) / shards);
     remedies.push({ advice: 'set training.precision: BFloat16', savedBytes });
   }
-  if (stepWork(graph, undefined, 'float32').tokens !== undefined)
+  const fitting = await longestFittingLength(planner, smallest);
+  if (fitting !== undefined) {
+    const advice = `set sequenceLength: ${fitting.sequenceLength}, which cuts ${formatCount(fitting.cutRows, 'row')}`;
+    remedies.push({ advice, savedBytes: liveBytes });
+  } else if (stepWork(graph, undefined, 'float32').tokens !== undefined) {
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
+  }
   const samples = builder.microBatchSizeOf(strategy);
   if (samples > 1) {
     const advice = await microBatchAdvice(planner, strategy);
@@ -164,6 +171,29 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     advice,
     savedBytes: deviceBytes - withAllocatorMargin(liveBytes - savedBytes, machine.device),
   }));
+}
+
+/** Bisects the shorter lengths that a built-in program offers, and plans the job anew for each that it tries. */
+async function longestFittingLength(planner: Planner, refused: Candidate): Promise<ShorterLength | undefined> {
+  const { request, target, machine } = planner;
+  const lengths = request.example?.shorterLengths ?? [];
+  if (lengths.length === 0) return undefined;
+  // If compiling has shown that the estimate is too low, expect the same of the shorter samples.
+  const estimated = await planner.search.choose(machine.deviceBytes);
+  const budgetBytes = machine.deviceBytes * Math.min(1, estimated.deviceBytes / refused.deviceBytes);
+  const fits = async ({ sequenceLength }: ShorterLength) => {
+    const parameters = { ...(request.parameters as object), sequenceLength };
+    const targets = await request.program.exampleTargets?.({ parameters, batchSize: request.batchSize });
+    const shorter = await Planner.trace({ ...request, parameters, example: targets && { x: {}, ...targets } }, target);
+    return canRun(await shorter.search.choose(budgetBytes), { ...shorter.machine, deviceBytes: budgetBytes });
+  };
+  let fitting = -1;
+  for (let tooLong = lengths.length; tooLong - fitting > 1; ) {
+    const middle = Math.floor((fitting + tooLong) / 2);
+    if (await fits(lengths[middle]!)) fitting = middle;
+    else tooLong = middle;
+  }
+  return lengths[fitting];
 }
 
 async function microBatchAdvice({ request, traces, builder }: Planner, strategy: Strategy): Promise<string> {

@@ -23,6 +23,8 @@ export interface ContentSplit {
   /** The boundary: rows with a lower hash are validated. It is 0 if all rows are trained. */
   lowestTrainedHash: number;
   validatedHashes: Float64Array;
+  /** The hashes below the boundary that are trained nevertheless, because a class has no other rows to train. */
+  keptHashes?: ReadonlySet<number>;
   /** Set if the boundary was moved, because one split would have been empty, or if many rows share a hash. */
   warning?: string;
 }
@@ -53,15 +55,28 @@ export const includesHash = (sorted: Float64Array, hash: number) => sorted[count
  * Chooses the boundary between validation and training. Rows with equal hashes are always in the same split.
  * @param sorted the result of {@link sortedHashes}
  * @param size the expected fraction of validation rows, their number, or 0 for none
- * @param variantsBelow returns {@link countVariants} for a boundary
+ * @param highestOfClasses for each class, the highest hash of its rows. The rows with these hashes are always trained.
  * @throws ProgramError if there are too few distinct rows
  */
 export function planSplit(
   sorted: Float64Array,
   size: number,
   noun: 'row' | 'image',
-  variantsBelow: (boundary: number) => number = () => 0,
+  highestOfClasses: readonly number[] = [],
 ): ContentSplit {
+  const keptHashes = new Set<number>();
+  let split = splitAtBoundary(sorted, size, noun);
+  // Keeping a row can move the boundary past the rows of another class.
+  for (;;) {
+    const { lowestTrainedHash } = split;
+    const lost = highestOfClasses.filter((hash) => hash < lowestTrainedHash && !keptHashes.has(hash));
+    if (lost.length === 0) return keptHashes.size === 0 ? split : { ...split, keptHashes };
+    for (const hash of lost) keptHashes.add(hash);
+    split = splitAtBoundary(sorted.map((hash) => (keptHashes.has(hash) ? 1 : hash)).sort(), size, noun);
+  }
+}
+
+function splitAtBoundary(sorted: Float64Array, size: number, noun: 'row' | 'image'): ContentSplit {
   const total = sorted.length;
   if (size === 0 || total === 0) return { lowestTrainedHash: 0, validatedHashes: new Float64Array() };
   const withEqualRows = (count: number) => countBelow(sorted, sorted[count - 1]! + 2 ** -splitHashBits);
@@ -70,8 +85,8 @@ export function planSplit(
   if (requested === 0) count = withEqualRows(1);
   else if (requested === total && size < 1) count = countBelow(sorted, sorted[total - 1]!);
   if (count === 0 || count === total) {
-    const equal = copiesOf[noun];
-    const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${equal} share a split`;
+    const rule = sorted[total - 1] === 1 ? 'every class is trained' : `${copiesOf[noun]} share a split`;
+    const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${rule}`;
     const isOneGroup = sorted[0] === sorted[total - 1];
     const smallerSplit = isOneGroup ? 'set validationSplit to 0' : 'lower validationSplit';
     throw new ProgramError('badData', `${problem}; add data, ${smallerSplit}, or set validationData`);
@@ -85,41 +100,12 @@ export function planSplit(
     const advice = `add data, or set validationSplit to a number of ${noun}s`;
     warnings.push(`${problem}, so the ${noun} with the nearest hash was moved there; ${advice}`);
   }
-  const variants = variantsBelow(split.lowestTrainedHash);
-  if (variants > maxVariantShare * count) {
-    const share = `${formatInteger(variants)} of the ${formatInteger(count)} validation rows`;
-    const problem = `${share} were held out together with different rows, because the split ignores the system message`;
-    warnings.push(`${problem}; if that message has the input, some answers are never trained, so set validationData`);
-  } else if (isEnlargedByCopies(split.validatedHashes, size < 1 ? size * total : size, total)) {
+  if (isEnlargedByCopies(split.validatedHashes, size < 1 ? size * total : size, total)) {
     const share = `${formatInteger(count)} of the ${all} (${formatPercent(count / total)})`;
     const problem = `a validationSplit of ${size} holds out ${share}, as ${copiesOf[noun]} share a split`;
     warnings.push(`${problem}; remove the copies, or set validationData`);
   }
   return warnings.length === 0 ? split : { ...split, warning: warnings.join('. ') };
-}
-
-/** The share of the validation rows that may have variants without a warning. */
-const maxVariantShare = 0.25;
-
-/**
- * Counts the rows below `boundary` that share their split hash with a different row.
- * @param parts for each row, its split hash, and a hash that also covers its system message
- */
-export function countVariants(
-  parts: readonly { splitHashes: Float64Array; fullHashes: Float64Array }[],
-  boundary: number,
-): number {
-  const groups = new Map<number, { first: number; rows: number; differs: boolean }>();
-  for (const { splitHashes, fullHashes } of parts) {
-    splitHashes.forEach((hash, row) => {
-      if (!(hash < boundary)) return;
-      const group = groups.get(hash) ?? { first: fullHashes[row]!, rows: 0, differs: false };
-      group.rows++;
-      group.differs ||= group.first !== fullHashes[row];
-      groups.set(hash, group);
-    });
-  }
-  return groups.values().reduce((sum, { rows, differs }) => sum + (differs ? rows : 0), 0);
 }
 
 /** Whether copies of rows have more than doubled the validation rows, or more than halved the training rows. */

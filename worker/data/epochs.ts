@@ -2,7 +2,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
 import { formatCount, formatEpochs, formatInteger } from '../format.ts';
 
-type Length = Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>;
+export type Length = Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>;
 
 const maxSteps = 2 ** 31 - 1;
 

@@ -40,6 +40,8 @@ export interface DataFingerprint {
   summaries: readonly DataSummary[];
   split?: ContentSplit | undefined;
   text?: TrainingText;
+  /** How the data is read differently than by Hayate 0.7. */
+  newDefaults?: readonly string[];
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

@@ -1,8 +1,7 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { formatCount, formatInteger, quoted } from '../format.ts';
+import { quoted } from '../format.ts';
 import type { FrozenEndToken } from '../program/pretrained.ts';
-import { totalSteps } from './epochs.ts';
 import type { TrainingText } from './scope.ts';
 
 /*
@@ -10,17 +9,8 @@ import type { TrainingText } from './scope.ts';
  * refuse nothing and change nothing.
  */
 
-/** Packing causes a warning only in a job with fewer steps than this. */
-const fewSteps = 100;
-/** Packing causes a warning only if the job would have at least this many times as many steps without packing. */
-const minStepsFactor = 3;
-
 export interface JobToReview {
-  training: Pick<WorkerConfig['training'], 'program' | 'steps' | 'epochs' | 'globalBatchSize' | 'microBatchSize'>;
-  /** The number of ranks that the spec asks for, even if an elastic job runs with fewer. */
-  maxWorldSize: number;
-  /** The number of training samples of all ranks. */
-  samples: number | undefined;
+  training: Pick<WorkerConfig['training'], 'program' | 'steps'>;
   text: TrainingText;
   frozenEndToken: FrozenEndToken | undefined;
 }
@@ -28,26 +18,7 @@ export interface JobToReview {
 /** Returns the reasons why a job may learn little. Both `hayate validate` and rank 0 show them. */
 export function learningWarnings(job: JobToReview): Warning[] {
   if (onlyEvaluates(job)) return [];
-  return [...packingWarning(job), ...plainPromptsWarning(job), ...endTokenWarning(job)];
-}
-
-function packingWarning({ training, maxWorldSize, samples, text: { unpackedSamples } }: JobToReview): Warning[] {
-  if (unpackedSamples === undefined || training.steps !== undefined) return [];
-  const steps = totalSteps(training, samples);
-  if (steps >= fewSteps) return [];
-  const unpackedSteps = totalSteps(training, unpackedSamples);
-  if (unpackedSteps < minStepsFactor * steps) return [];
-  // The API refuses a batch that cannot give each rank one micro-batch.
-  const minBatchSize = maxWorldSize * (training.microBatchSize ?? 1);
-  const smallerBatch =
-    training.globalBatchSize > minBatchSize ? `lower training.globalBatchSize as far as ${minBatchSize}, or ` : '';
-  // Keep this message under 400 bytes, because a finished job's status may cut longer warnings.
-  const message =
-    `the job has only ${formatCount(steps, 'step')} and may learn little, because packing puts several rows into ` +
-    `each sample; for more steps, ${smallerBatch}raise training.epochs; packing: false gives about ` +
-    `${formatInteger(unpackedSteps)} steps, but makes the job longer in proportion to its steps; ` +
-    `to keep the few steps, set packing: true`;
-  return [{ reason: 'FewSteps', message }];
+  return [...plainPromptsWarning(job), ...endTokenWarning(job)];
 }
 
 function plainPromptsWarning({ training, text: { plainSources = [] } }: JobToReview): Warning[] {

@@ -3,6 +3,7 @@ import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';
 import type { FeedSpec } from './batch.ts';
+import type { Length } from './epochs.ts';
 import type { DataFingerprint } from './fingerprint.ts';
 import type { BatchQueue } from './queue.ts';
 import type { DataProgress } from './scope.ts';
@@ -14,6 +15,7 @@ export interface OpenRequest {
   /** Base directory for the program's path. */
   directory: string;
   rawParameters: Readonly<Record<string, unknown>>;
+  length?: Length;
   context: Omit<DataContext<unknown>, 'tf' | 'parameters' | 'globalBatchSize'> & Pick<DataShard, 'globalBatchSize'>;
 }
 

@@ -119,11 +119,17 @@ describe('a dataset with several splits', () => {
     for (const location of ['test', 'test/*.jsonl']) assert.deepEqual(await open(server.path(location)), names);
   });
 
-  it('gives a warning if only the test data has the name of a split', async () => {
-    write(['rows.jsonl', 'test.jsonl']);
-    const scope = createScope();
-    assert.equal((await open(server.directory, scope)).length, 2);
-    assert.match(scope.summaries.values().next().value!.warning!, /^"test.jsonl" is named like a test split/);
+  it('is refused if only the test data has the name of a split, and that name says nothing else', async () => {
+    write(['rows.jsonl', 'web-dev.jsonl']);
+    assert.match(await warningsOf(server.directory), /^"web-dev.jsonl" is named like a validation split/);
+    write(['Test.jsonl']);
+    await assert.rejects(
+      open(server.path('[rT]*')),
+      /has "Test.jsonl", .*set data: \S+rows.jsonl and validationData: \S+Test.jsonl/,
+    );
+    write(['nested/a.jsonl', 'nested/val/b.jsonl', 'test/a.jsonl', 'test/test.jsonl']);
+    await assert.rejects(open(server.path('nested')), /has "val\/b.jsonl", which is named like held-out data/);
+    assert.equal((await open(server.path('test'))).length, 2);
   });
 
   it('gives a warning if other files lie beside the training data, unless they are listed', async () => {

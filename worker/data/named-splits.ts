@@ -81,11 +81,34 @@ function mixesSplits(selection: Selection): boolean {
   return splits.size > 1;
 }
 
+const isHeldOutSplit = (split: string) => /^(validation|test)$/.test(split);
+
+/** Whether a name says nothing but a held-out split, as `test` does, but not `web-dev`. */
+export const namesHeldOutSplit = (name: string) => isHeldOutSplit(splitAloneIn(name));
+
+/** Returns the files that are certainly held out, if they would be trained together with other files. */
+function heldOutAmong(selection: Selection): string[] {
+  if (isHeldOutSplit(selectedSplit(selection) ?? '')) return [];
+  if (selection.names.every((name) => isHeldOutSplit(splitOfFile(name)))) return [];
+  const heldOut = selection.names.filter((name) => isHeldOutSplit(splitNamedIn(certainSplitOf(name))));
+  return heldOut.length < selection.names.length ? heldOut : [];
+}
+
+function refuseHeldOutFiles(selection: Selection): void {
+  const heldOut = heldOutAmong(selection);
+  if (heldOut.length === 0) return;
+  const others = [...new Set(selection.names).difference(new Set(heldOut))];
+  const problem = `${selection.location} has ${quoted(heldOut[0]!)}, which is named like held-out data, but would be trained`;
+  const advice = `set data: ${selectorOf(selection, others)} and validationData: ${selectorOf(selection, heldOut)}`;
+  throw new ProgramError('badData', `${problem}; ${advice}, or to train on it, list the files to read`);
+}
+
 /**
- * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if they only may do so, and if
- * the files of one split lie beside files of no split, which `load_dataset` would leave out.
+ * Throws ProgramError if the files of a folder or glob belong to several splits, or if some of them are held out. Warns
+ * if they only may be, and if the files of one split lie beside files of no split, which `load_dataset` would leave out.
+ * @param isValidation whether the files are known to be validation data, which may have held-out names
  */
-export function refuseMixedFiles(selection: Selection): void {
+export function refuseMixedFiles(selection: Selection, isValidation = false): void {
   const splits = groupBySplit(selection.names);
   const [unnamed] = splits.get('') ?? [];
   splits.delete('');
@@ -95,6 +118,7 @@ export function refuseMixedFiles(selection: Selection): void {
     const advice = `${adviceOn([...splits.keys()], locationOf)}, or list the files to read`;
     throw new ProgramError('badData', `${problem}; ${advice}`);
   }
+  if (!isValidation) refuseHeldOutFiles(selection);
   const selected = selectedSplit(selection);
   const [doubtful, other] = [...splits].toSorted(([a], [b]) => Number(a === selected) - Number(b === selected));
   const companion = other?.[1][0] ?? unnamed;
@@ -145,12 +169,13 @@ function selectorOf({ root, folderName, names: all }: Selection, wanted: readonl
   const isAccepted = (glob: string) => {
     const folder = folderOfGlob(glob);
     const names = wanted.map((name) => posix.relative(folder, name));
-    return !mixesSplits({
+    const selection = {
       location: glob,
       root: folder,
       folderName: posix.basename(posix.join(folderName, folder)),
       names,
-    });
+    };
+    return !mixesSplits(selection) && heldOutAmong(selection).length === 0;
   };
   const topFolder = prefix.slice(0, prefix.indexOf('/') + 1);
   const parentFolder = posix.basename(posix.dirname(first));

@@ -54,6 +54,7 @@ interface ReadOptions {
   progress?: DataScope['progress'];
   /** If set, indexed datasets can be read on a pool of loader threads. */
   pool?: PoolOptions;
+  length?: DataScope['length'];
 }
 
 /** Whether the program used Math.random while its `data` function ran, and while the first batch was read. */
@@ -97,7 +98,12 @@ export class ProgramData implements DataSource {
     checkMetadata(metadata);
     scope.classes = classes;
     this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
-    this.example = example && { ...example, ...exampleOf(example, this.#info) };
+    const { shorterLengths } = scope.text ?? {};
+    this.example = example && {
+      ...example,
+      ...exampleOf(example, this.#info),
+      ...(shorterLengths && { shorterLengths }),
+    };
     this.samples = datasetSize(data);
     this.text = scope.text ?? {};
     this.#opened = example && rest && { first: example, rest };
@@ -106,6 +112,7 @@ export class ProgramData implements DataSource {
   /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context, options: ReadOptions = {}): Promise<ProgramData> {
     const scope = createScope(skipLimitOf(program, context.parameters), options.warn, options.progress);
+    scope.length = options.length;
     const { value: data, isRandom: isCallRandom } = await withScope(scope, () => callData(program, context));
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
@@ -178,6 +185,7 @@ export class ProgramData implements DataSource {
         summaries: this.summaries,
         split: this.#scope.split,
         text: this.text,
+        newDefaults: [...this.#scope.newDefaults],
       };
     });
   }

@@ -1,7 +1,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
+import type { ShorterLength } from '../graph/example.ts';
 import { withoutSeed } from '../program/seeded-random.ts';
 import type { ContentSplit } from './content-split.ts';
+import type { Length } from './epochs.ts';
 import { SkipBudget } from './sample-error.ts';
 
 /** Describes for the user how a dataset was understood, and how its rows were turned into samples. */
@@ -14,12 +16,12 @@ export interface DataSummary {
   sample: string | undefined;
 }
 
-/** The facts about a job's text that decide whether the job warns that it may learn little. */
+/** The facts about a job's text from which the job's warnings and advice follow. */
 export interface TrainingText {
   /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
   hasChats?: boolean;
-  /** The number of training rows. Set only if a built-in program packs the rows of unweighted sources by default. */
-  unpackedSamples?: number | undefined;
+  /** Values below the `sequenceLength` of a built-in program, in ascending order. */
+  shorterLengths?: readonly ShorterLength[] | undefined;
   /**
    * The sources whose prompts a built-in program trains as plain text, although the tokenizer has a chat template.
    * `number` counts from 1, and is undefined for the only source. `asChats` is the source in YAML, with the columns
@@ -59,6 +61,10 @@ export interface DataScope {
   split?: ContentSplit;
   /** Describes the text datasets that have been opened so far. */
   text?: TrainingText;
+  /** How long the job trains. Loader threads lack it, so share what follows from it with {@link sharedAcrossThreads}. */
+  length?: Length | undefined;
+  /** The texts of {@link noteNewDefault}. */
+  newDefaults: Set<string>;
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;
@@ -89,6 +95,7 @@ export function createScope(
     warn,
     progress,
     summaries: new Map(),
+    newDefaults: new Set(),
     shared: new Map(),
   };
 }
@@ -105,6 +112,15 @@ export function dataScope(): DataScope {
 /** Adds a line to the job's summary and status, where the user sees it. `warn` only writes to the worker's log. */
 export function addSummary(message: string, warning?: string): void {
   dataScope().summaries.set(message, { message, warning, sample: undefined });
+}
+
+/**
+ * Records that the data is read in another way than Hayate 0.7 read it. A job shows this only if it resumes from a
+ * checkpoint of that version.
+ * @param undo how to keep the old way, if that is possible
+ */
+export function noteNewDefault(change: string, undo?: string): void {
+  dataScope().newDefaults.add(undo === undefined ? change : `${change} (for the old behavior, ${undo})`);
 }
 
 /**

@@ -31,6 +31,7 @@ async function serveData(): Promise<void> {
     {
       warn: (message) => post({ kind: 'warning', message }),
       progress: (progress) => post({ kind: 'progress', progress }),
+      length: request.length,
       pool: { request, limits: loaderLimits(process.env, availableParallelism()) },
     },
   );

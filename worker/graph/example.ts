@@ -3,6 +3,12 @@ import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import type { Feed } from './graph.ts';
 import type { ModelMetadata } from './saved-model.ts';
 
+/** A lower `sequenceLength` for a built-in program, and the number of rows that it would cut. */
+export interface ShorterLength {
+  sequenceLength: number;
+  cutRows: number;
+}
+
 /** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
   /** True if the example may have any number of samples, as an element of a `tf.data` dataset does. */
@@ -13,6 +19,8 @@ export interface Example extends Batch {
    */
   samples?: number;
   metadata?: ModelMetadata;
+  /** What the planner may advise if the job does not fit its memory, in ascending order. */
+  shorterLengths?: readonly ShorterLength[];
 }
 
 /**

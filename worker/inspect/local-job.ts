@@ -66,11 +66,13 @@ export async function openData(run: DryRun, { program, context }: LocalJob): Pro
   run.onRunning('data');
   const progress = (done: DataProgress) =>
     run.onActivity(typeof done === 'number' ? `tokenizing the data, ${done} rows` : 'reading the data');
-  const data = await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
-    if (error instanceof ProgramError && dataErrorCodes.some((code) => code === error.code))
-      await unavailableReason(() => Promise.reject(error));
-    return undefined;
-  });
+  const data = await ProgramData.open(program, context, { progress, length: run.job.spec.training }).catch(
+    async (error: unknown) => {
+      if (error instanceof ProgramError && dataErrorCodes.some((code) => code === error.code))
+        await unavailableReason(() => Promise.reject(error));
+      return undefined;
+    },
+  );
   run.onRunning(undefined);
   if (data === undefined) return undefined;
   // Called only as checks: both functions throw if the job counts epochs but the dataset's size is unknown.

@@ -71,7 +71,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   ];
   const { frozenEndToken } = planned.model.pretrained ?? {};
   const samples = data?.samples;
-  const reviewed = { training, maxWorldSize: job.context.worldSize, samples, text: data?.text ?? {}, frozenEndToken };
+  const reviewed = { training, text: data?.text ?? {}, frozenEndToken };
   const epochs = epochsMessages(training, samples).map((message) => ({
     message,
     warning: undefined,

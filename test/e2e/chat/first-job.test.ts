@@ -100,57 +100,23 @@ describe('a small first job', function () {
   });
 
   describe('whose rows are packed', () => {
-    const fewSteps = (changes: object, training: object = { epochs: 2 }, workers?: object) =>
-      warningOf('FewSteps', { data: chats(), ...changes }, training, undefined, workers);
+    const samplesOf = async (changes: object, training: object = { epochs: 2 }) => {
+      const { data } = await validate({ data: chats(), ...changes }, training);
+      return Number(/(\d+) samples? of/.exec(data!.map(({ message }) => message).join())![1]);
+    };
 
-    it('gives both step counts, until the advice is followed', async () => {
-      const { data } = await validate({ data: chats() }, { epochs: 2 });
-      const samples = Number(/(\d+) samples of/.exec(data![0]!.message)![1]);
-      assert.match(
-        (await fewSteps({}))!,
-        new RegExp(`only ${2 * samples} steps.* packing: false gives about 24 steps`),
+    it('keeps more than a third of its steps, unless packing is set', async () => {
+      assert.deepEqual(
+        [await samplesOf({}), await samplesOf({ packing: true }), await samplesOf({ packing: false })],
+        [5, 4, 12],
       );
-      for (const packing of [false, true]) assert.equal(await fewSteps({ packing }), undefined);
-      assert.ok(await fewSteps({}, { epochs: 99 / samples }));
-      assert.ok(await fewSteps({}, { epochs: 100 / samples, globalBatchSize: 2 }));
-      assert.equal(await fewSteps({}, { epochs: 100 / samples }), undefined);
     });
 
-    it('names the smallest batch that the job accepts first, and the cost of packing: false', async () => {
-      const workers = { replicas: 2, minReplicas: 1, processesPerWorker: 2 };
-      for (const [microBatchSize, smallest] of [
-        [undefined, 4],
-        [2, 8],
-      ] as const) {
-        const withBatch = (globalBatchSize: number) =>
-          fewSteps({}, { epochs: 24, globalBatchSize, microBatchSize }, workers);
-        const warning = (await withBatch(16))!;
-        const remedies = `lower training.globalBatchSize as far as ${smallest}, or raise training.epochs; packing: false`;
-        assert.match(warning, new RegExp(`${remedies} .* longer in proportion to its steps`));
-        assert.ok(Buffer.byteLength(JSON.stringify(warning)) < 400, warning);
-        const followed = (await withBatch(smallest))!;
-        const stepsIn = (text: string) => Number(/only (\d+) steps/.exec(text)![1]);
-        assert.equal(stepsIn(followed), (stepsIn(warning) * 16) / smallest);
-        assert.match(followed, /for more steps, raise training.epochs; /);
-        await assert.rejects(withBatch(smallest - 1), /globalBatchSize must be at least/);
-      }
-    });
-
-    it('counts the rows of all sources, but not those that are held out or marked as not trained', async () => {
-      const marked = jsonl([true, false].map((train) => ({ instruction: 'z', output: 'o', train })));
-      const data = [chats(), jsonl('pqrstuvw'.split('').map((instruction) => ({ instruction, output: 'o' }))), marked];
-      assert.match((await fewSteps({ data, validationSplit: 1 }, { epochs: 1 }))!, /about 20 steps/);
-    });
-
-    it('gives no warning if packing saves less than two thirds of the steps', async () => {
-      const data = jsonl(questions.slice(-3).map((instruction) => ({ instruction, output: 'o' })));
-      assert.equal(await fewSteps({ data }), undefined);
-    });
-
-    it('gives no warning with steps, plain text or weights', async () => {
-      assert.equal(await fewSteps({}, { steps: 2 }), undefined);
-      assert.equal(await fewSteps({ data: [chats(), jsonl([{ text: 'abc' }])] }), undefined);
-      assert.equal(await fewSteps({ data: { path: chats(), weight: 1 } }), undefined);
+    it('packs tightly once that leaves 100 steps, and with steps or weights', async () => {
+      assert.equal(await samplesOf({}, { epochs: 24 }), 5);
+      assert.equal(await samplesOf({}, { epochs: 25 }), 4);
+      assert.equal(await samplesOf({}, { steps: 2 }), 4);
+      assert.equal(await samplesOf({ data: { path: chats(), weight: 1 } }), 4);
     });
   });
 
@@ -170,13 +136,15 @@ describe('a small first job', function () {
     const user = [{ role: 'user', content: 'q' }];
     const assistant = (content: string) => [{ role: 'assistant', content }];
 
-    it('gives the source that makes them chats, also if the job sets the template', async () => {
+    it('gives the source that makes them chats, unless the job sets the template, which does so', async () => {
       const data = strings();
       const source = `set data: { path: ${data}, columns: { instruction: prompt, output: completion } }`;
-      for (const changes of [{}, { model: baseModel, chatTemplate: write('.jinja', template) }]) {
-        const warning = await unusedTemplate({ data, ...changes });
-        assert.ok(warning?.includes(`${source}; validationData needs the same`), warning);
-      }
+      const warning = await unusedTemplate({ data });
+      assert.ok(warning?.includes(`${source}; validationData needs the same`), warning);
+      assert.equal(
+        await unusedTemplate({ data, model: baseModel, chatTemplate: write('.jinja', template) }),
+        undefined,
+      );
     });
 
     it("gives each source, with the file's own columns and the source's other fields", async () => {
@@ -297,9 +265,8 @@ describe('a small first job', function () {
     const validated = (await hayate('validate', file)).stdout;
     const events = (await hayate('run', file, '--json')).stdout.trimEnd().split('\n');
     const warnings = events.map((text) => JSON.parse(text)).filter(({ event }) => event === 'warning');
-    for (const reason of ['FewSteps', 'ChatTemplateUnused']) {
-      const { message } = warnings.find((each) => each.reason === reason) ?? assert.fail(events.join('\n'));
-      assert.ok(validated.includes(`warning: ${message}\n`), validated);
-    }
+    const { message } =
+      warnings.find(({ reason }) => reason === 'ChatTemplateUnused') ?? assert.fail(events.join('\n'));
+    assert.ok(validated.includes(`warning: ${message}\n`), validated);
   });
 });

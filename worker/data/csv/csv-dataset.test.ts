@@ -110,6 +110,14 @@ describe('csvDataset', () => {
     assert.throws(() => checkSameEncoding(training, own), /other scaling or categories/);
     await assert.rejects(read('1,Nice,1\n', training.metadata.csv), /city has 'Nice', but the training data has only/);
   });
+
+  it('takes both spellings of an accent for one category', async () => {
+    const data = await read('1,Ni\u0302mes,1\n1,N\u00eemes,2');
+    assert.deepEqual(await samplesOf(data), [
+      [0, 1, 1],
+      [0, 1, 2],
+    ]);
+  });
 });
 
 describe('the metadata of a dataset', () => {

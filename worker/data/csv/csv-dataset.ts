@@ -2,9 +2,9 @@ import { z } from 'zod';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
+import { distinctNames, normalizedLabel } from '../class-names.ts';
 import { SampleError } from '../sample-error.ts';
 import { type DataFiles, openFiles } from '../shards/files.ts';
-import { normalizedLabel } from '../text/documents.ts';
 import { readRows } from '../text/rows.ts';
 import {
   type CategoricalColumn,
@@ -71,7 +71,7 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
   const skip = (error: SampleError) => {
     throw error;
   };
-  const opened = await openFiles(files, /\.csv(\.gz)?$/, {});
+  const opened = await openFiles(files, /\.csv(\.gz)?$/i, {});
   const read = (file: (typeof opened)[number]) =>
     Array.fromAsync(readRows(file, { columns: [], sampleBy: 'line', skip }));
   const rows = (await Array.fromAsync(opened, read)).flat();
@@ -127,7 +127,7 @@ function fit(
     return { name, mean, std: isConstant ? 1 : Math.sqrt(variance), fillsMissing };
   };
   const listed = (name: string): CategoricalColumn => {
-    const categories = [...new Set(mapRows((row) => normalizedLabel(textIn(row, name))))].sort();
+    const categories = distinctNames(mapRows((row) => normalizedLabel(textIn(row, name)))).sort();
     if (categories.length <= maxCategories) return { name, categories };
     throw invalid(`supports ${maxCategories} categories, but ${name} has ${categories.length}: ${textOf(categories)}`);
   };

@@ -1,6 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../errors/program-error.ts';
-import { normalizedLabel } from '../text/documents.ts';
+import { isSameName, normalizedLabel } from '../class-names.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
 export interface NumericColumn {
@@ -58,7 +58,9 @@ export function textIn(row: Cells, name: string): string {
 export function encodeCell(row: Cells, column: Column): number {
   const { name } = column;
   if ('categories' in column) {
-    const index = column.categories.indexOf(normalizedLabel(textIn(row, name)));
+    const label = normalizedLabel(textIn(row, name));
+    let index = column.categories.indexOf(label);
+    if (index < 0) index = column.categories.findIndex((category) => isSameName(category, label));
     if (index >= 0) return index;
     const known = textOf(column.categories);
     throw new TypeError(`column ${name} has ${textOf(row[name])}, but the training data has only ${known}`);

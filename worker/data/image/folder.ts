@@ -7,6 +7,7 @@ import { adviceOnPath, ProgramError, textOf } from '../../errors/program-error.t
 import { OutsideFolderError, readListed } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
+import { classNamed, distinctNames } from '../class-names.ts';
 import { refuseSplitsAsClasses } from '../named-splits.ts';
 import { checksumOf, registerInput, spread } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
@@ -142,10 +143,10 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
   };
   const named = given ?? scope.classes;
   const hiddenClasses = named?.filter(isHidden) ?? [];
-  const found = readOnce({ hiddenClasses }, () => subdirectories(root, hiddenClasses));
+  const found = readOnce({ hiddenClasses }, () => distinctNames(subdirectories(root, hiddenClasses)));
   const classes = named ?? found;
   if (!found.some((name) => named?.includes(name))) refuseSplitsAsClasses(root, found);
-  const unknown = [...new Set(found).difference(new Set(classes))];
+  const unknown = found.filter((name) => classNamed(name, classes) === undefined);
   if (given === undefined && unknown.length > 0)
     throw invalid(`has classes that the training data lacks: ${names(unknown)}; remove them or set classes`);
   const listing = readOnce(classes, () => listImages(root, classes));

@@ -1,6 +1,7 @@
 import { type Dirent, readdirSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { confine } from '../../io/local-files.ts';
+import { classNamed } from '../class-names.ts';
 
 /** The files of an image folder, packed into shared memory so that all loader threads use one copy. */
 export interface Listing {
@@ -13,8 +14,8 @@ export interface Listing {
   ignored: { count: number; examples: string[] };
 }
 
-/** torchvision's IMG_EXTENSIONS. */
-const extensions = /\.(jpe?g|png|ppm|bmp|pgm|tiff?|webp)$/i;
+/** torchvision's IMG_EXTENSIONS, and `jfif` and `gif`, as which browsers save images. */
+const extensions = /\.(jpe?g|jfif|gif|png|ppm|bmp|pgm|tiff?|webp)$/i;
 
 /** Returns the sorted subdirectories of `root`. A hidden subdirectory is included only if `classes` names it. */
 export function subdirectories(root: string, classes: readonly string[] = []): string[] {
@@ -39,15 +40,18 @@ export function listImages(root: string, classes: readonly string[]): Listing {
     if (isVolumeInternal(path.basename(file))) return;
     if (ignored.count++ < 3) ignored.examples.push(file);
   };
-  const present = new Set(subdirectories(root, classes)).intersection(new Set(classes));
+  const folders = Map.groupBy(subdirectories(root, classes), (name) => classNamed(name, classes));
+  folders.delete(undefined);
+  const present = new Set([...folders.values()].flat());
   for (const name of sorted(readdirSync(root))) if (!present.has(name)) ignore(name);
   const files: string[] = [];
   const labels: number[] = [];
   const empty: string[] = [];
   const visits = new Map<string, number>();
   for (const [label, name] of classes.entries()) {
-    if (!present.has(name)) continue;
-    const directories = new Map(walk(root, name, [realpathSync.native(root)], visits));
+    if (!folders.has(name)) continue;
+    const walked = folders.get(name)!.flatMap((folder) => [...walk(root, folder, [realpathSync.native(root)], visits)]);
+    const directories = new Map(walked);
     for (const directory of sorted([...directories.keys()])) {
       for (const file of directories.get(directory) ?? []) {
         if (!isHidden(file) && extensions.test(file)) {

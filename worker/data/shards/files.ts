@@ -1,4 +1,4 @@
-import { createReadStream, globSync, statSync } from 'node:fs';
+import { createReadStream, existsSync, globSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { redactUrls } from '@hayate/crds/redact.ts';
@@ -14,7 +14,7 @@ import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { rangesOf } from '../../io/storage/readable-file.ts';
 import { folderOfGlob, refuseMixedFiles } from '../named-splits.ts';
 import { nameOf } from '../opened-inputs.ts';
-import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
+import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../scope.ts';
 import { S3File } from './s3-file.ts';
 
 /** Paths, globs, directories or HTTP(S), S3 and `hf://` URLs, with optional ranges like `train-{000..127}.tar`. */
@@ -85,31 +85,49 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
   return { name, size, stream, version };
 }
 
+/** What a built-in program knows about the splits of its files. */
+export interface FileRole {
+  /** The files of `validationData`. A directory or a glob leaves them out, unless it has no others. */
+  heldOut?: readonly string[];
+  isValidation?: boolean;
+}
+
 /**
  * @param extensions of a directory or a glob, only the files that match this pattern are opened. If a glob has no
  *   such file, its files are opened whatever their extension is.
  * @throws ProgramError if a directory or a glob has files of several splits, such as `train` and `test`
  */
-export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
+export async function openFiles(
+  files: DataFiles,
+  extensions: RegExp,
+  options: FileOptions,
+  role: FileRole = {},
+): Promise<DataFile[]> {
   const patterns = [files].flat().map(locationOf);
   if (patterns.length === 0) throw new ProgramError('badOption', 'the list of data files is empty');
-  const locations = await sharedAcrossThreads(JSON.stringify(['files', patterns, extensions.source]), async () => {
-    const { host, warn } = dataScope();
-    const onHub = datasetResolver(host.env, pinRevision, warn);
-    const expand = async (pattern: string): Promise<Match[]> => {
-      if (!/^hf:/i.test(pattern)) return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions);
-      const listed = await onHub(pattern);
-      if (!isGlob(pattern)) return listed.map((file) => ({ file }));
-      const root = folderOfGlob(pattern);
-      const found = dataFilesAmong(listed, root, extensionsOfGlob(listed, extensions));
-      if (found.length === 0) throw new ProgramError('readFailed', `no data files match ${pattern}`);
-      const pathOf = (location: string) => location.replace(hubRepository, '');
-      const names = found.map((file) => path.relative(pathOf(root), pathOf(file)));
-      refuseMixedFiles({ location: pattern, root, folderName: path.basename(pathOf(root)), names });
-      return found.map((file) => ({ file }));
-    };
-    return (await Array.fromAsync(patterns.flatMap(expandRanges), expand)).flat();
-  });
+  const locations = await sharedAcrossThreads(
+    JSON.stringify(['files', patterns, extensions.source, role]),
+    async () => {
+      const { host, warn } = dataScope();
+      const onHub = datasetResolver(host.env, pinRevision, warn);
+      const expand = async (pattern: string): Promise<Match[]> => {
+        if (!/^hf:/i.test(pattern)) return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions, role);
+        const listed = await onHub(pattern);
+        if (!isGlob(pattern)) return listed.map((file) => ({ file }));
+        const root = folderOfGlob(pattern);
+        const found = withoutHeldOut(dataFilesAmong(listed, root, extensionsOfGlob(listed, extensions)), role);
+        if (found.length === 0) throw new ProgramError('readFailed', `no data files match ${pattern}`);
+        const pathOf = (location: string) => location.replace(hubRepository, '');
+        const names = found.map((file) => path.relative(pathOf(root), pathOf(file)));
+        refuseMixedFiles(
+          { location: pattern, root, folderName: path.basename(pathOf(root)), names },
+          role.isValidation,
+        );
+        return found.map((file) => ({ file }));
+      };
+      return (await Array.fromAsync(patterns.flatMap(expandRanges), expand)).flat();
+    },
+  );
   const opened = locations.map(({ file, folder }) => openFile(file, options, folder));
   const origins = [...new Set(opened.flatMap(({ name }) => originOf(name) ?? []))];
   if (origins.length > 1 && Object.keys(options.headers ?? {}).length > 0) {
@@ -158,14 +176,29 @@ const isGlob = (pattern: string) => /[*?[{]/.test(pattern);
 /** Matches the part of an `hf://` location that precedes the file's path. */
 const hubRepository = /^hf:\/\/datasets\/[^/]+\/[^/@]+(@(refs\/\w+\/\w+|[^/]+))?\/?/;
 
-function matches(pattern: string, extensions: RegExp): Match[] {
+function withoutHeldOut(files: string[], { heldOut = [] }: FileRole): string[] {
+  if (heldOut.length === 0) return files;
+  const identityOf = (file: string) => (isRemote(file) || !existsSync(file) ? file : realpathSync.native(file));
+  const taken = new Set(heldOut.map(identityOf));
+  const { kept = [], left = [] } = Object.groupBy(files, (file) => (taken.has(identityOf(file)) ? 'left' : 'kept'));
+  if (kept.length === 0 || left.length === 0) return files;
+  addSummary(`training data: without ${listOfFiles(left)}, which validationData names`);
+  noteNewDefault('the files of validationData are not trained', 'list all files in data');
+  return kept;
+}
+
+function matches(pattern: string, extensions: RegExp, role: FileRole): Match[] {
   const stats = statSync(pattern, { throwIfNoEntry: false });
   if (stats === undefined ? !isGlob(pattern) : !stats.isDirectory()) return [{ file: pattern }];
   const folder = stats === undefined ? folderOfGlob(pattern) : pattern;
   const listed = stats === undefined ? filesOfGlob(pattern) : filesBelow(pattern);
-  const found = dataFilesAmong(listed, folder, stats === undefined ? extensionsOfGlob(listed, extensions) : extensions);
+  const wanted = stats === undefined ? extensionsOfGlob(listed, extensions) : extensions;
+  const found = withoutHeldOut(dataFilesAmong(listed, folder, wanted), role);
   const names = found.sort().map((file) => path.relative(folder, file));
-  refuseMixedFiles({ location: pattern, root: folder, folderName: path.basename(path.resolve(folder)), names });
+  refuseMixedFiles(
+    { location: pattern, root: folder, folderName: path.basename(path.resolve(folder)), names },
+    role.isValidation,
+  );
   if (found.length > 0) return found.map((file) => ({ file, folder }));
   const problem = `no data files match ${path.resolve(pattern)}`;
   try {
@@ -211,7 +244,10 @@ function dataFilesAmong(all: readonly string[], directory: string, extensions: R
   const ignored = all.filter((name) => !isData(name)).sort();
   if (ignored.length > 0)
     addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);
-  return all.filter(isData);
+  const found = all.filter(isData);
+  if (found.some((name) => /\.ndjson(\.gz)?$|\.\w*[A-Z]\w*(\.gz)?$/.test(name)))
+    noteNewDefault('.ndjson files, and extensions in upper case, are read', 'list the other files');
+  return found;
 }
 
 const maxListedFiles = 5;

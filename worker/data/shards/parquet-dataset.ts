@@ -31,7 +31,7 @@ export async function parquetDataset<Row = Record<string, unknown>>(
 ): Promise<IndexedDataset> {
   checkMap('parquetDataset', options);
   rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'headers']);
-  const files = await openFiles(dataFiles, /\.parquet$/, options);
+  const files = await openFiles(dataFiles, /\.parquet$/i, options);
   const { readFooter, rowGroups } = await import('./row-groups.ts');
   const skipFile = (error: unknown): undefined => {
     if (!(error instanceof SampleError)) throw error;

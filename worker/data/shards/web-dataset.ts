@@ -58,7 +58,7 @@ export async function webDataset<Sample = WebDatasetSample>(
   checkMap('webDataset', options);
   rejectUnknownOptions('webDataset', options, ['map', 'index', 'headers']);
   const { skip, warn } = dataScope();
-  const files = await openFiles(shards, /\.tar$/, options);
+  const files = await openFiles(shards, /\.tar$/i, options);
   const { isBroken, loadIndex } = await import('./tar-index.ts');
   const key = JSON.stringify(['webDataset', shards]);
   const index = await sharedAcrossThreads(key, () => loadIndex(files, options.index, options));

@@ -1,12 +1,13 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Chat, commonLength } from './documents.ts';
-import { type Message, reasoningKeys, splitReasoning } from './messages.ts';
+import { type Message, reasoningKeys, splitReasoning, type Turn } from './messages.ts';
 import { toJson } from './python-values.ts';
 import { sourceOf } from './tokenizer.ts';
 
 export type TemplateTokens = Pick<Tokenizer, 'eosTokenId' | 'stopTokenIds' | 'specialTokens'>;
 export type Variables = Chat['variables'];
+export type Render = (messages: readonly object[], variables?: Variables, addsGenerationPrompt?: boolean) => string;
 
 /** How a template formats the assistant's turns. It is detected by rendering short test chats. */
 export interface Dialect {
@@ -28,6 +29,18 @@ export interface Dialect {
   stops: string[];
   /** Puts reasoning into the message fields that the template reads. Undefined if reasoning belongs in `content`. */
   withReasoning: ReasoningForm | undefined;
+  /** Whether the template has a place for reasoning: a message's field, or `<think>` tags. */
+  hasThoughts: boolean;
+  /** What a raw output needs before it, so that the template itself reads its reasoning. Undefined if nothing helps. */
+  rawOpening: string | undefined;
+  /** Whether the model reasons in a channel that the template writes only beside tool calls, as Gemma 4's first do. */
+  losesThoughts: boolean;
+  /** The marker with which a chat begins, after any BOS. */
+  firstMarker: string | undefined;
+  /** The text between a user's message and the answer, if it has a marker or a colon. */
+  beforeAnswer: string | undefined;
+  /** The tags that the template writes around a tool's result, such as `<tool_response>`. */
+  resultTags: readonly [opening: string, closing: string] | undefined;
   /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
   hasTextArguments: boolean;
 }
@@ -43,6 +56,7 @@ const reasoningForms: ReasoningForm[] = [
 export const sentinel = '\ufdd0';
 /** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
 const probeWord = 'qzprobezq';
+const thinkOpening = '<think>\n';
 export const thinkingOn = { enable_thinking: true, thinking: true };
 
 /**
@@ -51,6 +65,9 @@ export const thinkingOn = { enable_thinking: true, thinking: true };
  */
 export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
 
+/** The pattern of a tag in angle or square brackets. */
+const tag = String.raw`(<[^<>\s]+>|\[[^[\]\s]+\])`;
+
 /**
  * Detects the dialect of a template.
  * @param render renders a test chat with the template, and throws if the template raises an error
@@ -58,6 +75,7 @@ export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
  */
 export function probeDialect(
   render: (messages: readonly object[], addsGenerationPrompt?: boolean) => string,
+  source: string,
   tokenizer: Tokenizer,
   tokens: TemplateTokens,
 ): Dialect {
@@ -111,6 +129,23 @@ export function probeDialect(
   const calling = (values: unknown) => ({
     tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
   });
+  const withReasoning = reasoningForms.find((form) => isRendered(form(probeWord, 'a')));
+  const readsRawOutput = (start: string) => {
+    const text = tryRender([user, { ...assistant, content: `${start}${probeWord}\n</think>\n\na` }]);
+    const answer = text.slice(text.lastIndexOf(user.content));
+    return answer.match(/<\/?think>/g)?.length === 2 && new RegExp(String.raw`<think>\s*${probeWord}`).test(answer);
+  };
+  const promptOpensThought = tryRender([user], true).endsWith(thinkOpening);
+  const hasThinkTags = source.includes('think>');
+  const opening = parts[0]!.replace(tokens.specialTokens?.['bos_token'] ?? '', '').trimStart();
+  const beforeAnswer = opening
+    .split(user.content)
+    .at(-1)!
+    .replace(/<\/?think>.*/s, '')
+    .trim();
+  const result = { role: 'tool', name: probeWord, tool_call_id: call.id, content: sentinel };
+  const withResult = tryRender([user, { ...assistant, content: '', tool_calls: [call] }, result], true);
+  const [, openingTag, closingTag] = new RegExp(String.raw`${tag}\s*${sentinel}\s*${tag}`).exec(withResult) ?? [];
   return {
     afterAnswers: afterBoth,
     afterFirstAnswer,
@@ -121,7 +156,13 @@ export function probeDialect(
     endId,
     callEndId,
     stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
-    withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
+    withReasoning,
+    hasThoughts: withReasoning !== undefined || hasThinkTags || source.includes('<|channel>'),
+    rawOpening: (promptOpensThought ? ['', thinkOpening] : ['']).find(readsRawOutput),
+    losesThoughts: withReasoning === undefined && source.includes('<|channel>'),
+    firstMarker: new RegExp(`^${tag}`).exec(opening)?.[0],
+    beforeAnswer: new RegExp(`${tag}|\\w{4}:`).test(beforeAnswer) ? beforeAnswer : undefined,
+    resultTags: openingTag === undefined ? undefined : [openingTag, closingTag!],
     hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
   };
 }
@@ -146,9 +187,30 @@ export function commonStart(a: string, b: string): string {
   return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
 }
 
-/** Puts an answer's reasoning and the arguments of its tool calls into the form that the template reads. */
-export function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialect): Message {
-  if (message.role !== 'assistant') return message;
+/** Gives a raw output its `<think>`, if the template has a place for reasoning. Returns any other turn itself. */
+export function withOpeningTag(turn: Turn, { hasThoughts }: Dialect): Turn {
+  if (!turn.isRawOutput || !hasThoughts) return turn;
+  return { ...turn, message: { ...turn.message, content: thinkOpening + turn.message.content } };
+}
+
+/** Returns a tool's result without the tags that the template writes around it, or undefined if it lacks them. */
+export function unwrappedResult({ role, content }: Message, { resultTags }: Dialect): string | undefined {
+  if (role !== 'tool' || resultTags === undefined) return undefined;
+  const [opening, closing] = resultTags;
+  const text = content.trim();
+  return text.startsWith(opening) && text.endsWith(closing)
+    ? text.slice(opening.length, -closing.length).trim()
+    : undefined;
+}
+
+/**
+ * Puts an answer's reasoning, the arguments of its tool calls, and a tool's result into the form that the template reads.
+ * @throws ProgramError if the answer has reasoning that the template cannot put into the model's place for it
+ */
+export function inDialect({ message, isRawOutput }: Turn, dialect: Dialect): Message {
+  const { withReasoning, rawOpening, hasTextArguments } = dialect;
+  if (message.role !== 'assistant')
+    return { ...message, content: unwrappedResult(message, dialect) ?? message.content };
   const { reasoning_content: given = '', ...rest } = message;
   const calls = hasTextArguments && {
     tool_calls: message.tool_calls?.map((call) => ({
@@ -157,11 +219,19 @@ export function inDialect(message: Message, { withReasoning, hasTextArguments }:
     })),
   };
   const plain = { ...rest, ...(message.tool_calls && calls) } as Message;
+  const { reasoning, answer } = splitReasoning(message.content);
+  const all = [given, reasoning].filter((each) => each.trim() !== '').join('\n');
+  if (dialect.losesThoughts && all !== '') {
+    const problem = 'the data has reasoning, but this early chat template of Gemma 4 writes it only beside tool calls';
+    const advice = "take the model's newest revision, or set chatTemplate to the publisher's model";
+    throw new ProgramError('badData', `${problem}; ${advice}`);
+  }
+  // A raw output keeps the white space that the model has generated, as far as the template allows.
+  if (isRawOutput && rawOpening !== undefined && (all !== '' || withReasoning === undefined))
+    return { ...plain, content: message.content.replace(thinkOpening, rawOpening) };
   if (withReasoning === undefined)
     return given.trim() === ''
       ? plain
       : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
-  const { reasoning, answer } = splitReasoning(message.content);
-  const all = [given, reasoning].filter((each) => each.trim() !== '').join('\n');
   return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };
 }

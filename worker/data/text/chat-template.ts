@@ -1,20 +1,36 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import {
-  commonStart,
+  advice,
+  answerAt,
+  attemptsFor,
+  attemptsWith,
+  beginsWith,
+  type ChatInDialect,
+  leftOut,
+  type RenderedTurn,
+  renderWhole,
+  variablesToTry,
+  withSentinel,
+} from './chat-answer.ts';
+import {
   type Dialect,
   inDialect,
   leadingMarker,
   probeDialect,
+  type Render,
   sentinel,
   type TemplateTokens,
   thinkingOn,
+  unwrappedResult,
   type Variables,
+  withOpeningTag,
 } from './chat-dialect.ts';
 import { type Chat, promptLengthOf } from './documents.ts';
-import { compileJinja, type Render } from './jinja.ts';
-import { type Message, splitReasoning, type Turn } from './messages.ts';
-import { entriesOf, isTrue, strip, whiteSpace } from './python-values.ts';
+import { compileJinja } from './jinja.ts';
+import type { Message, Turn } from './messages.ts';
+import { isTrue } from './python-values.ts';
+import { remarks } from './remarks.ts';
 import { maxRowBytes } from './rows.ts';
 
 /*
@@ -41,27 +57,6 @@ export interface LabelledText {
   spans: Span[];
 }
 
-interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
-  messages: readonly Message[];
-}
-
-/** The assistant's message at index `at` of `messages`. */
-interface Answer {
-  messages: readonly Message[];
-  at: number;
-  hasReasoning: boolean;
-  /** Whether the content that the template is given contains `</think>`. */
-  hasThinkEnd: boolean;
-  /** The texts that the completion must contain, by the part of the message that they come from. */
-  requiredTexts: Record<'reasoning' | 'content' | 'tool_calls', string[]>;
-}
-
-interface RenderedTurn {
-  prompt: string;
-  /** What the model generates for the turn. */
-  completion: string;
-}
-
 /** A turn whose completion ends with a stop token and optional white space. */
 interface Generation extends RenderedTurn {
   /** The text that the template appends after a whole chat. For example, Phi's template appends EOS. */
@@ -70,15 +65,6 @@ interface Generation extends RenderedTurn {
   variables: Variables;
 }
 
-/** One way to render an answer. An answer is trained in the first way that keeps all of its text. */
-interface Attempt {
-  variables: Variables;
-  /** Whether the template is kept from seeing `</think>` in the answer. */
-  hidesThinkEnd: boolean;
-}
-
-/** Like the sentinel, this marker is a Unicode noncharacter. */
-const hiddenThinkEnd = '\ufdd1';
 /**
  * The maximum number of messages rendered for one chat. Each assistant turn renders all earlier messages again, so a
  * chat of n messages renders about n² / 2 messages in total.
@@ -86,7 +72,8 @@ const hiddenThinkEnd = '\ufdd1';
 const maxRenderedMessages = 1_000_000;
 /** The maximum total length of the training sequences of one chat, in characters. */
 const maxTotalLength = 4 * maxRowBytes;
-const advice = 'change the messages or set chatTemplate';
+
+const emptyThoughtLength = '\n<think>\n\n</think>\n\n'.length;
 
 const toolBranch = '{% if tools is none %}\n';
 const probeTool = {
@@ -102,24 +89,24 @@ export function withToolTemplate(plain: string, withTools: string): string {
 }
 
 export class ChatTemplate {
-  readonly #render: Render;
+  readonly #source: string;
+  readonly #compiled: ReturnType<typeof compileJinja>;
   readonly #tokenizer: Tokenizer;
   readonly #tokens: TemplateTokens;
   readonly #readsToolCalls: boolean;
   /** Whether the source is from {@link withToolTemplate}. Each of its two templates has its own dialect. */
   readonly #hasToolTemplate: boolean;
   readonly #dialects = new Map<boolean, Dialect>();
-  /** The dialect of the chat that is being rendered. */
-  #dialect: Dialect | undefined;
 
   /** @throws ProgramError if the template is not valid Jinja */
   constructor(source: string, tokenizer: Tokenizer, tokens: TemplateTokens = tokenizer) {
     try {
-      this.#render = compileJinja(withoutGenerationTags(source));
+      this.#compiled = compileJinja(withoutGenerationTags(source));
     } catch (cause) {
       const problem = `the chat template is invalid: ${(cause as Error).message}`;
       throw new ProgramError('badData', `${problem}; set chatTemplate to another one`, { cause });
     }
+    this.#source = source;
     this.#tokenizer = tokenizer;
     this.#tokens = tokens;
     this.#readsToolCalls = source.includes('tool_calls');
@@ -127,9 +114,9 @@ export class ChatTemplate {
   }
 
   /** Like `apply_chat_template` of transformers. Throws if the template raises an error. */
-  render(messages: readonly object[], variables: Variables = {}, add_generation_prompt = false): string {
+  readonly render: Render = (messages, variables = {}, add_generation_prompt = false) => {
     try {
-      return this.#render({
+      return this.#compiled({
         tools: null,
         documents: null,
         ...this.#tokens.specialTokens,
@@ -140,7 +127,7 @@ export class ChatTemplate {
     } catch (cause) {
       throw new Error(`the chat template raises an error: ${(cause as Error).message}; ${advice}`, { cause });
     }
-  }
+  };
 
   /** Returns the ids of the special tokens that end an assistant turn. Throws if a simple chat cannot be rendered. */
   endsOfTurns(): number[] {
@@ -196,6 +183,30 @@ export class ChatTemplate {
     return dialects;
   }
 
+  /**
+   * Whether a prompt and its answer have been rendered with this template already. They then begin with its first marker,
+   * or meet at the text that leads from a question to its answer. A prompt that only mentions a marker has neither.
+   */
+  isAppliedTo(prompt: string, answer: string): boolean {
+    const { firstMarker, beforeAnswer } = this.#selectDialect({});
+    const start = prompt.replace(this.#tokens.specialTokens?.['bos_token'] ?? '', '').trimStart();
+    if (firstMarker !== undefined && start.startsWith(firstMarker)) return true;
+    if (beforeAnswer === undefined) return false;
+    // The text may be followed by an empty thought, and may lie on either side of the boundary.
+    const boundary = prompt.slice(-beforeAnswer.length - emptyThoughtLength) + answer.slice(0, beforeAnswer.length + 1);
+    return boundary.includes(beforeAnswer);
+  }
+
+  /** Lists the {@link remarks} on the messages that the template is not given as they are written. */
+  remarksOn({ turns, variables }: Chat): string[] {
+    const dialect = this.#selectDialect(variables);
+    const isWrapped = ({ message }: Turn) => unwrappedResult(message, dialect) !== undefined;
+    return [
+      ...(turns.some((turn) => withOpeningTag(turn, dialect) !== turn) ? [remarks.rawOutput] : []),
+      ...(turns.some(isWrapped) ? [remarks.wrappedResult] : []),
+    ];
+  }
+
   /** Lists the chat's template variables and message keys that have no effect on the rendered text. */
   unusedKeys({ turns, variables }: Chat): string[] {
     const keys = new Map<string, { role: string; key: string }>();
@@ -223,7 +234,7 @@ export class ChatTemplate {
     return [...Object.keys(variables).filter(isUnusedVariable), ...unusedOfMessages.map(([name]) => name)];
   }
 
-  #tryRender(...request: Parameters<ChatTemplate['render']>): string | undefined {
+  #tryRender(...request: Parameters<Render>): string | undefined {
     try {
       return this.render(...request);
     } catch {
@@ -239,10 +250,8 @@ export class ChatTemplate {
    */
   sharedVariables(chats: readonly Chat[]): Variables | undefined {
     const answers = chats.flatMap((chat) => this.#firstAnswerOf(chat) ?? []);
-    const rowVariables = chats[0]!.variables;
-    const withReasoning = answers.filter((answer) => this.#trainsReasoning(answer, rowVariables));
-    return variablesToTry(withReasoning, rowVariables).find((variables) =>
-      answers.every((answer) => attemptsWith(variables).some((attempt) => this.#keepsText(answer, attempt))),
+    return variablesToTry(answers, chats[0]!.variables).find((variables) =>
+      answers.every((answer) => !(renderWhole(this.render, answer, attemptsWith(variables)) instanceof Error)),
     );
   }
 
@@ -252,20 +261,13 @@ export class ChatTemplate {
    */
   variablesOfFirstAnswer(chat: Chat): Variables {
     const answer = this.#firstAnswerOf(chat);
-    const attempt = answer && attemptsFor(answer, chat.variables).find((each) => this.#keepsText(answer, each));
-    return (attempt ?? chat).variables;
+    const rendered = answer && renderWhole(this.render, answer, attemptsFor(answer, chat.variables));
+    return rendered === undefined || rendered instanceof Error ? chat.variables : rendered.variables;
   }
 
-  /** False for an answer that the template would divide, but that is trained as text because its tags are hidden. */
-  #trainsReasoning(answer: Answer, rowVariables: Variables): boolean {
-    if (!answer.hasReasoning) return false;
-    if (answer.requiredTexts.reasoning.join('').trim() !== '') return true;
-    return attemptsFor(answer, rowVariables).some((each) => !each.hidesThinkEnd && this.#keepsText(answer, each));
-  }
-
-  #firstAnswerOf(chat: Chat): Answer | undefined {
+  #firstAnswerOf(chat: Chat) {
     const at = promptLengthOf(chat);
-    return at < 0 ? undefined : this.#answerAt(this.#inDialect(chat), at);
+    return at < 0 ? undefined : answerAt(this.#inDialect(chat), at);
   }
 
   /**
@@ -345,100 +347,22 @@ export class ChatTemplate {
     return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
 
-  #answerAt({ turns, messages, variables }: ChatInDialect, at: number): Answer {
-    const original = turns[at]!.message;
-    const { reasoning, answer } = splitReasoning(original.content);
-    const thoughts = [original.reasoning_content ?? '', reasoning];
-    // A `</think>` within the answer is text, unless the template itself divides the answer there, as Qwen3's does.
-    const rendered = answer.includes('</think>') ? this.#tryRender(messages.slice(0, at + 1), variables) : undefined;
-    const isDivided = rendered !== undefined && dividesAnswer(rendered, answer);
-    const { content } = messages[at]!;
-    return {
-      messages,
-      at,
-      hasReasoning: thoughts.join('').trim() !== '' || isDivided,
-      hasThinkEnd: typeof content === 'string' && content.includes('</think>'),
-      requiredTexts: { reasoning: thoughts, content: [answer], tool_calls: toolCallWords(original) },
-    };
-  }
-
   /** Renders message `at` with the first attempt that keeps all of its text. Uses the `shared` variables if given. */
   #generation(chat: ChatInDialect, at: number, shared: Variables | undefined): Generation {
-    const answer = this.#answerAt(chat, at);
-    const attempts = shared ? attemptsWith(shared) : attemptsFor(answer, chat.variables);
-    let failure: Error | undefined;
-    for (const attempt of attempts) {
-      const result = this.#tryAttempt(answer, attempt);
-      if (!(result instanceof Error)) return { ...this.#withStopToken(result), variables: attempt.variables };
-      failure = result;
-    }
-    throw failure!;
-  }
-
-  #keepsText(answer: Answer, attempt: Attempt): boolean {
-    return !(this.#tryAttempt(answer, attempt) instanceof Error);
-  }
-
-  /** Returns an error if the template raises one, or leaves out a part of the answer. */
-  #tryAttempt(answer: Answer, attempt: Attempt): RenderedTurn | Error {
-    let turn: RenderedTurn | undefined;
-    try {
-      turn = this.#renderAnswer(answer, attempt);
-    } catch (error) {
-      return error as Error;
-    }
-    const lost = (part: string) => {
-      const isSwitchedOff = part === 'reasoning' && attempt.variables['enable_thinking'] === false;
-      const remedy = isSwitchedOff ? "remove the reasoning, or the row's enable_thinking: false" : advice;
-      return leftOut(`the ${part} of message ${answer.at + 1}`, remedy);
-    };
-    if (turn === undefined) return lost('reasoning');
-    for (const [part, texts] of Object.entries(answer.requiredTexts))
-      if (!texts.every((text) => includesText(turn.completion, text))) return lost(part);
-    return turn;
-  }
-
-  #renderAnswer({ messages, at, hasReasoning, hasThinkEnd }: Answer, { variables, hidesThinkEnd }: Attempt) {
-    if (!hidesThinkEnd || !hasThinkEnd) return this.#renderTurn(messages, at, variables, hasReasoning);
-    const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
-    const hidden = this.#renderTurn(messages.with(at, { ...messages[at]!, content }), at, variables, true);
-    return hidden && { ...hidden, completion: hidden.completion.replaceAll(hiddenThinkEnd, '</think>') };
-  }
-
-  /**
-   * Renders the prompt and completion of message `at`. Returns undefined if the message has reasoning but the
-   * generation prompt leaves no place for it, for example by ending with an empty `<think></think>` block.
-   */
-  #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
-    const renderBoth = (all: readonly Message[]) =>
-      [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
-    // If the assistant speaks first, its prompt has no user message, and many templates then throw. In that case,
-    // render the whole chat, and use the text before this message as the prompt.
-    const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
-    if (isGreeting && typeof messages[at]!.content === 'string') {
-      const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
-      const completion = messages[at]!.content + this.#dialect!.terminator;
-      if (text.includes(sentinel) && !messages[at]!.tool_calls) return { prompt: text.split(sentinel)[0]!, completion };
-    }
-    const [prompt, whole] = renderBoth(messages);
-    if (beginsWith(whole, prompt)) return withMatchingThinkTags(prompt, whole.slice(prompt.length), hasReasoning);
-    // Here, the rendered chat `whole` does not begin with `prompt`. For example, Mistral 7B's template moves the system
-    // prompt into the last message. So compare the two texts only from the start of the previous message.
-    const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
-      text.slice(text.lastIndexOf(sentinel) + 1),
+    const answer = answerAt(chat, at);
+    const rendered = renderWhole(
+      this.render,
+      answer,
+      shared ? attemptsWith(shared) : attemptsFor(answer, chat.variables),
     );
-    const sharedLength = commonStart(promptTail!, wholeTail!).length;
-    // The text that only the generation prompt contains, such as an opening `<think>`.
-    const prefilled = promptTail!.slice(sharedLength);
-    const completion = wholeTail!.slice(sharedLength);
-    if (hasReasoning && prefilled.trim() !== '') return undefined;
-    return withMatchingThinkTags(prompt, completion, hasReasoning);
+    if (rendered instanceof Error) throw rendered;
+    return { ...this.#withStopToken(rendered, chat.dialect), variables: rendered.variables };
   }
 
   /** Appends EOS to the completion if the template did not end the turn with a stop token. */
-  #withStopToken({ prompt, completion: all }: RenderedTurn): Omit<Generation, 'variables'> {
-    const { terminator, stops } = this.#dialect!;
-    const suffix = all.endsWith(terminator + this.#dialect!.suffix) ? this.#dialect!.suffix : '';
+  #withStopToken({ prompt, completion: all }: RenderedTurn, dialect: Dialect): Omit<Generation, 'variables'> {
+    const { terminator, stops } = dialect;
+    const suffix = all.endsWith(terminator + dialect.suffix) ? dialect.suffix : '';
     const completion = all.slice(0, all.length - suffix.length);
     if (stops.some((stop) => completion.trimEnd().endsWith(stop))) return { prompt, completion, suffix };
     const [eos = ''] = stops;
@@ -453,7 +377,8 @@ export class ChatTemplate {
   /** Selects the dialect of the chat, and converts its messages to that dialect. */
   #inDialect({ turns, variables }: Pick<Chat, 'turns' | 'variables'>): ChatInDialect {
     const dialect = this.#selectDialect(variables);
-    return { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
+    const opened = turns.map((turn) => withOpeningTag(turn, dialect));
+    return { turns: opened, variables, dialect, messages: opened.map((turn) => inDialect(turn, dialect)) };
   }
 
   #selectDialect(variables: Variables): Dialect {
@@ -461,74 +386,15 @@ export class ChatTemplate {
     const probed = { ...variables, ...(!usesTools && { tools: null }), ...thinkingOn };
     const render = (messages: readonly object[], addsGenerationPrompt = false) =>
       this.render(messages, probed, addsGenerationPrompt);
-    this.#dialect = this.#dialects.get(usesTools) ?? probeDialect(render, this.#tokenizer, this.#tokens);
-    this.#dialects.set(usesTools, this.#dialect);
-    return this.#dialect;
+    if (!this.#dialects.has(usesTools))
+      this.#dialects.set(usesTools, probeDialect(render, this.#source, this.#tokenizer, this.#tokens));
+    return this.#dialects.get(usesTools)!;
   }
-}
-
-/** Lists the variables with which to render the answers, best first. The row's own `variables` win in all of them. */
-function variablesToTry(answers: readonly Answer[], variables: Variables): Variables[] {
-  // An answer with reasoning is rendered with `enable_thinking` even if the template would write the reasoning without
-  // that variable, as Gemma 4's does. Otherwise the model would learn to ignore the switch. The variable `thinking` is
-  // set only if the reasoning would be lost, because it makes Granite 3.3's template ask for tags that answers lack.
-  const additions = answers.some(({ hasReasoning }) => hasReasoning)
-    ? [{ enable_thinking: true }, {}, thinkingOn]
-    : [{}];
-  return additions.map((added) => ({ ...added, ...variables }));
-}
-
-/** Lists the ways to render an answer that shares its variables with no other answer, best first. */
-function attemptsFor(answer: Answer, rowVariables: Variables): Attempt[] {
-  const attempts = variablesToTry([answer], rowVariables).map((variables) => ({ variables, hidesThinkEnd: false }));
-  // DeepSeek-R1's template removes all text before `</think>`. To keep that text, hide the tag while rendering.
-  if (answer.hasThinkEnd) attempts.push({ variables: rowVariables, hidesThinkEnd: true });
-  return attempts;
-}
-
-/** Lists the ways to render an answer with fixed variables. The tag is hidden only if text would otherwise be lost. */
-const attemptsWith = (variables: Variables): Attempt[] =>
-  [false, true].map((hidesThinkEnd) => ({ variables, hidesThinkEnd }));
-
-/** Whether the template has taken the start of `answer` for reasoning. `answer` is the last message of `rendered`. */
-function dividesAnswer(rendered: string, answer: string): boolean {
-  const start = rendered.lastIndexOf(strip(answer));
-  if (start < 0) return true;
-  // A divided answer is unchanged if the template writes the same white space around `</think>` as the answer had. The
-  // only sign of the division is then the `<think>` that the template has put before the answer.
-  return rendered.slice(0, start).trimEnd().endsWith('<think>');
-}
-
-/**
- * If the prompt ends with `<think>`, `</think>` or the start of Gemma 4's thought channel, edits the completion so that
- * no tag is left open or repeated.
- */
-function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean): RenderedTurn {
-  if (prompt.trimEnd().endsWith('<|channel>thought') && !completion.includes('<channel|>'))
-    return { prompt, completion: `<channel|>${completion}` };
-  if (prompt.trimEnd().endsWith('</think>'))
-    return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
-  if (!prompt.trimEnd().endsWith('<think>')) return { prompt, completion };
-  const closing = hasReasoning || completion.includes('</think>') ? '' : '\n</think>\n\n';
-  return { prompt, completion: closing + completion.replace(/^\s*<think>\n?/, '') };
 }
 
 /** Replaces transformers' `{% generation %}` tags with empty `if` blocks that trim the same white space. */
 export const withoutGenerationTags = (source: string) =>
   source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
-
-const leftOut = (part: string, remedy = advice) =>
-  new Error(`the chat template leaves out ${part}, or changes it; ${remedy}`);
-
-/** A faster `startsWith`. V8's `startsWith` compares one character at a time. */
-export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;
-
-const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
-
-/** Whether `text` includes `part`. White space is ignored, because templates may trim text or change line breaks. */
-function includesText(text: string, part: string): boolean {
-  return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
-}
 
 const isAnswer = ({ message }: Turn) => message.role === 'assistant';
 
@@ -551,19 +417,4 @@ function occursVerbatim(turns: readonly Turn[], index: number, answer: number, p
 function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
   const interrupts = (turn: Turn) => isAnswer(turn) || !turn.isTrained;
   return turns.slice(0, answer).findLastIndex(interrupts) + 1;
-}
-
-/** Returns the tool names and the first words of each argument. The rendered `message` must contain all of them. */
-function toolCallWords(message: Message): string[] {
-  // Only words are compared, because a template may escape a value's other characters.
-  const wordsOf = (value: unknown) => (typeof value === 'string' ? (value.slice(0, 64).match(/\w+/g) ?? []) : []);
-  return (message.tool_calls ?? []).flatMap(({ function: called }) => {
-    const keysAndValues = entriesOf(called.arguments ?? {}).flat();
-    return [called.name, ...keysAndValues.flatMap(wordsOf)];
-  });
-}
-
-/** Puts the sentinel at the start of message `index`. */
-function withSentinel(messages: readonly Message[], index: number): Message[] {
-  return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }

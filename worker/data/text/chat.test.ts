@@ -91,7 +91,8 @@ describe('Chats and completions', () => {
       });
 
   it('never double BOS or EOS', async () => {
-    const first = async (prompt: string, completion: string) => await (await open([{ prompt, completion }])).getItem(0);
+    const first = async (prompt: string, completion: string) =>
+      await (await open([{ prompt, completion }], { chatTemplate: undefined })).getItem(0);
     assert.deepEqual(await first('<s>[INST]', ' dog</s>'), await first('<s>[INST]', ' dog'));
     const { x } = await first('<s>cat', ' dog</s>\n');
     const count = (token: string) => x.filter((id) => id === tokenizers['sentence_piece']!.tokenToId(token)).length;
@@ -269,8 +270,8 @@ describe('Chats and completions', () => {
       );
   });
 
-  it('take a think tag that does not begin the answer for text', async () => {
-    for (const content of ['a </think> b', 'a <think>b</think> c', 'a\n</think>\n\nb']) {
+  it('take think tags for text unless they begin the answer, or only close a thought', async () => {
+    for (const content of ['a </think> b </think> c', 'a <think>b</think> c']) {
       const rows = [{}, { reasoning: 'hm' }].map((more) => ({ messages: [user, { ...assistant, content, ...more }] }));
       assert.deepEqual(await textsOf(rows, { chatTemplate: forgetful }), [
         `u:cat</s>a:⟦${content}</s>⟧`,
@@ -466,9 +467,6 @@ describe('Chats and completions', () => {
       ];
       assert.deepEqual(await shown(rows), { texts: ['u:cat</s>a:dog</s>u:cat</s>a:⟦dog</s>⟧'], unused: [] });
     }
-    assert.deepEqual(await textsOf([true, false].map((label) => ({ prompt: 'a:', completion: `${label}`, label }))), [
-      'a:⟦true</s>⟧',
-    ]);
     const messages = [
       { role: 'system', content: 'A' },
       { ...user, train: true },

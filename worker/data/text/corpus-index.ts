@@ -27,6 +27,8 @@ export interface Description {
   checksum: number;
   /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
+  /** For each of `labels`, the number of its rows, and the highest of their split hashes. */
+  labelStatistics: { rows: number; highestHash: number }[];
   /** The distinct lists of classes that the files name in their metadata. A class need not have a row. */
   classLists: string[][];
   skipped: SkippedSample[];
@@ -37,6 +39,8 @@ export interface RowHashes {
   rowHashes: Float64Array;
   /** For each row, the hash of its text that decides its validation split, or NaN if the row has no tokens. */
   splitHashes: Float64Array;
+  /** For each row, a hash like that in `splitHashes` that also covers the system messages. */
+  systemHashes: Float64Array;
   /** For each preference pair, the hash of its prompt, or NaN if the pair has no tokens. Empty for other formats. */
   promptHashes: Float64Array;
 }
@@ -50,9 +54,9 @@ export interface CorpusRequest {
 
 /**
  * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
- * its row, its kind, and the two halves of each of the row's three hashes.
+ * its row, its kind, and the two halves of each of the row's four hashes.
  */
-const indexFields = 10;
+const indexFields = 12;
 
 export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => ArrayBufferLike): Uint32Array {
   const all = new Uint32Array(new Memory(parts.reduce((sum, part) => sum + part.byteLength, 0)));
@@ -75,6 +79,7 @@ export function indexOf(entries: Uint32Array, { numRows, formats }: Description)
   for (let at = 0; at < count; at++) ends[at] = (ends[at - 1] ?? 0) + entries[indexFields * at]!;
   const rowHashes = new Float64Array(new SharedArrayBuffer(8 * numRows));
   const splitHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
+  const systemHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
   const hasPairs = formats.includes('preference');
   const promptHashes = new Float64Array(new SharedArrayBuffer(hasPairs ? 8 * numRows : 0)).fill(Number.NaN);
   const joinHalves = (at: number) => entries[at]! * 2 ** 32 + entries[at + 1]!;
@@ -83,18 +88,31 @@ export function indexOf(entries: Uint32Array, { numRows, formats }: Description)
     rowHashes[row] = joinHalves(at + 4);
     if (entries[at] === 0) continue;
     splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
-    if (hasPairs) promptHashes[row] = joinHalves(at + 8) / 2 ** splitHashBits;
+    systemHashes[row] = joinHalves(at + 8) / 2 ** splitHashBits;
+    if (hasPairs) promptHashes[row] = joinHalves(at + 10) / 2 ** splitHashBits;
   }
-  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes, splitHashes, promptHashes };
+  return {
+    ends,
+    firstLabels: field(1),
+    rows: field(2),
+    kinds: field(3),
+    rowHashes,
+    splitHashes,
+    systemHashes,
+    promptHashes,
+  };
 }
 
-/** Returns the high and the low half of the row's entries in `rowHashes`, `splitHashes` and `promptHashes`. */
-export function hashOf({ sequences, splitHash, promptHash = 0 }: EncodedRow, label = ''): number[] {
+/** Returns the high and the low half of the row's entries in each of the {@link RowHashes}. */
+export function hashOf(
+  { sequences, splitHash, systemHash = splitHash, promptHash = 0 }: EncodedRow,
+  label = '',
+): number[] {
   const hash = createHash('sha256').update(label);
   for (const tokens of sequences) hash.update(Uint32Array.of(tokens.length)).update(tokens);
   const digest = hash.digest();
   const halvesOf = (bits: number) => [Math.floor(bits / 2 ** 32), bits % 2 ** 32];
-  const textHalves = [splitHash, promptHash].flatMap((fraction) => halvesOf(fraction * 2 ** splitHashBits));
+  const textHalves = [splitHash, systemHash, promptHash].flatMap((fraction) => halvesOf(fraction * 2 ** splitHashBits));
   return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4), ...textHalves];
 }
 

@@ -1,9 +1,11 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { flagOf, isMessage, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
-import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
-import { maxRowBytes } from './rows.ts';
+import { classNamed, normalizedLabel } from '../class-names.ts';
+import { Cells } from './cells.ts';
+import { flagOf, isMessage, jsonOf, reasoningKeys, type Turn, trainingFlags, turnOf } from './messages.ts';
+import { entriesOf, isDict, toJson } from './python-values.ts';
+import { reasoningRemark, remarks } from './remarks.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
 /** The format of a file's rows. `preference` and `classification` are available only to built-in programs. */
@@ -17,18 +19,27 @@ export interface DocumentOptions {
   /** The column that has the prompt. The prompt precedes the text and is excluded from the loss. Default: `prompt`. */
   promptColumn?: string;
   /** Whether one document is a line of a `.txt` file, or the whole file. Default: `line`. */
-  sampleBy?: 'line' | 'document';
+  sampleBy?: 'line' | 'document' | undefined;
+  /**
+   * Maps a standard column, such as `instruction`, to its name in the files. `false` ignores the column. Default: each
+   * column has its standard name.
+   */
+  columns?: Readonly<Partial<Record<string, string | false>>> | undefined;
 }
 
 export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
-  /** Maps a name in {@link standardColumns} to the column's name in the file. A column mapped to false is ignored. */
-  columns?: Readonly<Partial<Record<string, string | false>>> | undefined;
+  /** Whether a built-in program reads the rows. Errors then give their advice as lines of a manifest. */
+  isBuiltin?: boolean | undefined;
   /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
   /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
   hasChats?: boolean | undefined;
-  /** Whether the rows are from a CSV file. Only then may a string in a prompt or an answer hold messages. */
+  /** Whether the user has set a chat template, which then applies to prompts that are strings. */
+  appliesTemplate?: boolean | undefined;
+  /** Whether a prompt and its answer, which are strings, already have the chat template. Default: they do not. */
+  isTemplated?: (prompt: string, answer: string) => boolean;
+  /** Whether the rows are from a CSV file, which can store messages only as strings. */
   isCsv?: boolean | undefined;
   /** For `classification`: the column that holds each row's class, and the allowed classes. */
   labels?: { column: string; allowed: readonly string[] | undefined };
@@ -41,7 +52,15 @@ export interface Chat {
   variables: Readonly<Record<string, unknown>>;
 }
 
-export type Document = { kind: 'text'; text: string } | { kind: 'completion'; prompt: string; text: string } | Chat;
+interface Completion {
+  kind: 'completion';
+  prompt: string;
+  text: string;
+  /** A `<think>` block from another column, which is trained before `text`. */
+  thought?: string;
+}
+
+export type Document = { kind: 'text'; text: string } | Completion | Chat;
 
 export type Example =
   | Document
@@ -50,7 +69,15 @@ export type Example =
   | { kind: 'untrained'; remark: string };
 
 /** The columns that may be missing from some rows of a file. */
-export const optionalColumns = ['system', 'tools', 'chat_template_kwargs', 'input', 'history'];
+export const optionalColumns = [
+  'system',
+  'tools',
+  'chat_template_kwargs',
+  'input',
+  'context',
+  'history',
+  ...reasoningKeys,
+];
 export const standardColumns = [
   'messages',
   'conversations',
@@ -74,97 +101,6 @@ export function columnsOf({ format, column, promptColumn, labels, columns = {} }
 
 /** The name that the column of the classes has in the file. */
 export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] || labels.column);
-
-/** The error of a row that lacks a needed column. A column with a null cell does not count as missing. */
-export class MissingColumnError extends Error {
-  /** The name by which {@link Cells} knows the column. */
-  readonly column: string;
-  constructor(column: string, message: string) {
-    super(message);
-    this.column = column;
-  }
-}
-
-/** Gives access to a row's cells by the names in {@link standardColumns}, and records which columns were read. */
-export class Cells {
-  readonly #row: Readonly<Record<string, unknown>>;
-  readonly #columns: NonNullable<RowFormat['columns']>;
-  readonly #isCsv: boolean;
-  readonly #used = new Set<string | undefined>();
-  /** Whether a cell that was read as text looks like a list of messages. */
-  hasMessagesAsText = false;
-
-  constructor(row: unknown, { columns = {}, isCsv = false }: RowFormat) {
-    if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
-    this.#row = typeof row === 'string' ? { text: row } : row;
-    this.#columns = columns;
-    this.#isCsv = isCsv;
-  }
-
-  /**
-   * Maps a standard column name to the column's name in the file. Returns undefined if the column is ignored, or if the
-   * file's column of that name is used for something else. For example, `columns: { text: 'prompt' }` reads the text
-   * from the file's `prompt` column. The standard name `prompt` then maps to undefined.
-   */
-  #nameOf(column: string): string | undefined {
-    if (Object.hasOwn(this.#columns, column)) return this.#columns[column] || undefined;
-    return Object.values(this.#columns).includes(column) ? undefined : column;
-  }
-
-  /** Reads a cell without marking its column as used. A null cell gives undefined. */
-  peek(column: string): unknown {
-    const name = this.#nameOf(column);
-    return name === undefined ? undefined : unboxed(this.#row[name] ?? undefined);
-  }
-
-  has = (column: string): boolean => this.peek(column) !== undefined;
-
-  /** Whether the row has the column, even with a null cell. */
-  exists = (column: string): boolean => this.names.includes(this.#nameOf(column)!);
-
-  isMapped = (column: string): boolean => typeof this.#columns[column] === 'string';
-
-  /** Whether a cell holds messages rather than text. A CSV file has no lists, so it stores messages as JSON. */
-  isChat(column: string): boolean {
-    const cell = this.peek(column);
-    return typeof cell === 'string' ? this.#isCsv && looksLikeMessages(cell) : Array.isArray(cell) || isObject(cell);
-  }
-
-  get(column: string): unknown {
-    this.#used.add(this.#nameOf(column));
-    return this.peek(column);
-  }
-
-  text(column: string): string {
-    const value = this.get(column);
-    if (typeof value !== 'string') throw this.error(column, 'is not a string');
-    this.hasMessagesAsText ||= looksLikeMessages(value);
-    return checked(value);
-  }
-
-  list(column: string): unknown[] {
-    const list = jsonOf(this.get(column)) ?? [];
-    if (!Array.isArray(list)) throw this.error(column, 'is not a list');
-    return list;
-  }
-
-  error(column: string, problem: string, advice?: string): Error {
-    const message = `column ${this.#nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`;
-    return this.errorAbout(column, advice === undefined ? message : `${message}; ${advice}`);
-  }
-
-  errorAbout(column: string, message: string): Error {
-    return this.exists(column) ? new Error(message) : new MissingColumnError(column, message);
-  }
-
-  get names(): string[] {
-    return Object.keys(this.#row);
-  }
-
-  get unused(): string[] {
-    return this.names.filter((name) => !this.#used.has(name) && this.#row[name] !== null && this.#row[name] !== '');
-  }
-}
 
 /**
  * Detects a row's format from its columns.
@@ -195,30 +131,83 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat | und
 
 /** Converts a row to a training example. Throws if the row does not match `format`. */
 export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat): Example {
-  const { column, promptColumn, labels, hasChats = false } = options;
+  const { column, promptColumn, labels } = options;
   if (format === 'classification') {
     labelOf(cells, labels!);
     return { kind: 'classified', text: cells.text(column ?? 'text') };
   }
   if (format === 'text') return { kind: 'text', text: cells.text(column ?? 'text') };
-  // Skip rows whose `label` is false. In TRL's unpaired preference data, that label marks an undesirable answer.
-  const isPreference = ([true, false, 'true', 'false', 'True', 'False'] as unknown[]).includes(cells.peek('label'));
-  const flags = isPreference ? [...trainingFlags, 'label'] : trainingFlags;
+  const prompt = promptColumn ?? 'prompt';
+  const completion = column ?? (cells.has('text') && !cells.has('completion') ? 'text' : 'completion');
+  const answers = { messages: [], alpaca: ['output'], 'prompt-completion': [completion], preference: pairColumns }[
+    format
+  ];
+  if (format === 'prompt-completion') cells.detectMessages([prompt, completion]);
+  if (format === 'preference') cells.detectMessages(cells.has(prompt) ? [prompt, ...answers] : answers);
+
+  const flags = selectsByLabel(cells, format, prompt, completion) ? [...trainingFlags, 'label'] : trainingFlags;
   const given = flags.filter((name) => flagOf(cells.peek(name)) !== undefined);
   const [excluding] = given.filter((name) => flagOf(cells.get(name)) === false);
   if (excluding !== undefined) return { kind: 'untrained', remark: `excluded by the column ${excluding}` };
+  // A CSV file cannot tell an empty answer from a missing one, and the latter is far more common.
+  if (cells.isCsv && answers.some((name) => isBlank(cells.peek(name))))
+    return { kind: 'untrained', remark: remarks.blankAnswer };
   switch (format) {
     case 'messages':
-      return chatOf(cells, [], turnsOf(cells, column ?? messagesColumn(cells)));
+      return withReasoningColumn(cells, chatOf(cells, [], turnsOf(cells, column ?? messagesColumn(cells))));
     case 'alpaca':
-      return chatOf(cells, alpacaPrompt(cells), turnsOf(cells, 'output', 'assistant'));
-    case 'prompt-completion': {
-      const completion = column ?? (cells.has('text') && !cells.has('completion') ? 'text' : 'completion');
-      return completionOf(cells, promptColumn ?? 'prompt', completion, hasChats);
-    }
+      return withReasoningColumn(cells, instructionOf(cells, 'output', options));
+    case 'prompt-completion':
+      return withReasoningColumn(cells, completionOf(cells, prompt, completion, options));
     case 'preference':
-      return preferenceOf(cells, hasChats);
+      return preferenceOf(cells, options);
   }
+}
+
+const pairColumns = ['chosen', 'rejected'];
+const isBlank = (cell: unknown) => typeof cell === 'string' && cell.trim() === '';
+
+/**
+ * Whether a false `label` excludes the row. It does if the user says so, and in TRL's layout of unpaired preferences.
+ * Elsewhere, the label may just as well be the answer to a yes-or-no question.
+ */
+function selectsByLabel(cells: Cells, format: TextFormat, prompt: string, completion: string): boolean {
+  const label = cells.peek('label') ?? '';
+  if (label === '') return false;
+  if (!cells.isMapped('label')) {
+    const isBoolean = typeof label === 'boolean' || (typeof label === 'string' && /^(true|false)$/i.test(label));
+    return isBoolean && format === 'prompt-completion' && cells.isChat(prompt) && cells.isChat(completion);
+  }
+  if (flagOf(label) !== undefined) return true;
+  throw cells.error('label', 'is not true, false, 1 or 0', 'correct it, or remove label from columns');
+}
+
+/** Matches the cells of a column such as Llama-Nemotron's `reasoning`, which says only whether or how much to reason. */
+const reasoningSwitch = /^(on|off|true|false|yes|no|none|null|nan|enabled|disabled|auto|low|medium|high|[-+.\d]*)$/i;
+
+/** Gives the row's only answer the reasoning from a column, unless the answer has its own. */
+function withReasoningColumn(cells: Cells, document: Completion | Chat): Document {
+  const column = reasoningKeys.find((name) => {
+    const cell = cells.peek(name);
+    return typeof cell === 'string' && !reasoningSwitch.test(cell.trim()) && cells.unused.includes(cells.nameOf(name)!);
+  });
+  if (column === undefined || cells.remarks.has(remarks.templatedStrings)) return document;
+  const reasoning = (cells.peek(column) as string).trim();
+  const hasOwnReasoning = (answer: string) => answer.includes('</think>') || answer.includes(reasoning);
+  const take = () => {
+    cells.remarks.add(reasoningRemark(column));
+    return cells.text(column).trim();
+  };
+  if (document.kind === 'completion') {
+    if (hasOwnReasoning(document.text)) return document;
+    const opening = document.prompt.trimEnd().endsWith('<think>') ? '' : '<think>\n';
+    return { ...document, thought: `${opening}${take()}\n</think>\n\n` };
+  }
+  const [answer, other] = document.turns.filter(isTrainedAnswer);
+  if (answer === undefined || other !== undefined) return document;
+  if (answer.message.reasoning_content?.trim() || hasOwnReasoning(answer.message.content)) return document;
+  const reasoned = { ...answer, message: { ...answer.message, reasoning_content: take() } };
+  return { ...document, turns: document.turns.map((turn) => (turn === answer ? reasoned : turn)) };
 }
 
 /**
@@ -240,32 +229,35 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
   }
 }
 
-/** The remark on a row whose prompt or answer may have been meant as a chat. The job warns of such rows. */
-export const messagesAsText = 'with a string that looks like messages';
+/** The text of a chat's system messages, or of those of a pair. It is empty for other rows. */
+export function systemTextOf(example: Example): string {
+  if (example.kind === 'preference') return systemTextOf(example.chosen);
+  if (example.kind !== 'chat') return '';
+  return contentOf(example.turns.filter(({ message }) => systemRoles.includes(message.role)));
+}
 
-/** The remark on a preference pair that prefers neither answer. Most popular datasets have a few such pairs. */
-export const equalAnswers = 'left out because chosen equals rejected';
-
-/** Describes a row that may not mean what Hayate takes it for, such as a CSV row whose answer is missing. */
+/** Describes a row that may not mean what Hayate takes it for, such as a row whose answer is empty. */
 export function remarkOn(example: Example): string | undefined {
   switch (example.kind) {
     case 'untrained':
       return example.remark;
     case 'classified':
-      return example.text === '' ? 'with an empty text' : undefined;
+      return example.text === '' ? remarks.emptyText : undefined;
     case 'preference':
       return remarkOn(example.chosen) ?? remarkOn(example.rejected);
     case 'completion':
-      return example.text === '' ? 'with an empty answer' : undefined;
+      return example.text === '' ? remarks.emptyAnswer : undefined;
     case 'chat':
-      return example.turns.some(isEmptyAnswer) ? 'with an empty answer' : undefined;
+      return example.turns.some(isEmptyAnswer) ? remarks.emptyAnswer : undefined;
     case 'text':
       return undefined;
   }
 }
 
-const isEmptyAnswer = ({ message, isTrained }: Turn) =>
-  isTrained && message.role === 'assistant' && message.content === '' && message.tool_calls === undefined;
+const isTrainedAnswer = ({ message, isTrained }: Turn) => isTrained && message.role === 'assistant';
+
+const isEmptyAnswer = (turn: Turn) =>
+  isTrainedAnswer(turn) && turn.message.content === '' && turn.message.tool_calls === undefined;
 
 /** The text that comes before the answer, including any system message. */
 export function promptTextOf(document: Document): string {
@@ -276,7 +268,7 @@ export function promptTextOf(document: Document): string {
 /** The number of a chat's messages that come before its first trained answer. It is 0 for other documents. */
 export function promptLengthOf(document: Document): number {
   if (document.kind !== 'chat') return 0;
-  return document.turns.findIndex(({ message, isTrained }) => isTrained && message.role === 'assistant');
+  return document.turns.findIndex(isTrainedAnswer);
 }
 
 /** Some models call the system role `developer`. */
@@ -291,28 +283,52 @@ const messagesColumn = (cells: Cells) =>
  * Reads a prompt and its completion. If the row has a `system` column, the result is a chat, because plain text cannot
  * have a system prompt.
  */
-function completionOf(cells: Cells, prompt: string, completion: string, hasChats: boolean): Document {
-  if (hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system'))
-    return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
+function completionOf(cells: Cells, prompt: string, completion: string, options: RowFormat): Completion | Chat {
+  const isChat = options.hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system');
+  if (!isChat && !options.appliesTemplate) return plainOf(cells, prompt, completion);
+  if (hasTemplate(cells, prompt, completion, options)) return plainOf(cells, prompt, completion);
+  if (!isChat) cells.remarks.add(remarks.stringsAsChat);
+  return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
+}
+
+/** Reads Alpaca's `instruction` and an answer. */
+function instructionOf(cells: Cells, answer: string, options: RowFormat): Completion | Chat {
+  const isWholePrompt = !cells.peek('input') && !cells.peek('history');
+  if (isWholePrompt && hasTemplate(cells, 'instruction', answer, options)) return plainOf(cells, 'instruction', answer);
+  return chatOf(cells, alpacaPrompt(cells), turnsOf(cells, answer, 'assistant'));
+}
+
+function plainOf(cells: Cells, prompt: string, completion: string): Completion {
   return { kind: 'completion', prompt: cells.text(prompt), text: cells.text(completion) };
 }
 
+/** Whether a prompt and its answer are strings to which the chat template has been applied already. */
+function hasTemplate(cells: Cells, prompt: string, answer: string, { isTemplated }: RowFormat): boolean {
+  const [promptText, answerText] = [prompt, answer].map((name) => !cells.isChat(name) && cells.peek(name));
+  if (typeof promptText !== 'string' || typeof answerText !== 'string') return false;
+  if (!isTemplated?.(promptText, answerText)) return false;
+  cells.remarks.add(remarks.templatedStrings);
+  return true;
+}
+
+/** Returns Alpaca's `input`, or else Dolly's `context`, unless the instruction has that text already. */
+function inputOf(cells: Cells, instruction: string): string[] {
+  if (cells.exists('input')) return cells.get('input') ? [cells.text('input')] : [];
+  const context = cells.get('context') ?? '';
+  if (typeof context !== 'string')
+    throw cells.error('context', 'is not a string', 'write it as text, or set columns: { context: false }');
+  if (instruction.includes(context.trim())) return [];
+  cells.remarks.add(remarks.context);
+  return [cells.text('context')];
+}
+
 function alpacaPrompt(cells: Cells): Turn[] {
-  const content = [cells.text('instruction'), cells.get('input') ? cells.text('input') : []].flat().join('\n\n');
+  const instruction = cells.text('instruction');
+  const content = [instruction, ...inputOf(cells, instruction)].join('\n\n');
   const contents = cells.list('history').flatMap((pair) => (Array.isArray(pair) ? [pair[0], pair[1]] : [undefined]));
   return [...contents, content].map((each, at) =>
     turnOf({ role: at % 2 ? 'assistant' : 'user', content: each }, `message ${at + 1}`),
   );
-}
-
-/** Trims a label and turns `1.0` into `1`, because pandas writes integers as floats in a column with empty cells. */
-export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
-
-/** Returns the class that a label names, or else the one class that differs from the label only in case. */
-export function classNamed(label: string, classes: readonly string[]): string | undefined {
-  if (classes.includes(label)) return label;
-  const alike = classes.filter((name) => name.toLowerCase() === label.toLowerCase());
-  return alike.length === 1 ? alike[0] : undefined;
 }
 
 /** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
@@ -332,11 +348,11 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
  * Reads a preference pair. As in TRL, the `prompt` column is used only if the prompt and the answers are both text or
  * both messages. Otherwise the prompt is the common prefix of the two answers.
  */
-function preferenceOf(cells: Cells, hasChats: boolean): Example {
-  const absent = ['chosen', 'rejected'].find((name) => !cells.has(name));
+function preferenceOf(cells: Cells, options: RowFormat): Example {
+  const absent = pairColumns.find((name) => !cells.has(name));
   if (absent !== undefined) throw cells.error(absent, 'is missing');
   if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
-    return { kind: 'untrained', remark: equalAnswers };
+    return { kind: 'untrained', remark: remarks.equalAnswers };
   const pair = (of: (column: string) => Document) =>
     ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
   if (cells.isChat('chosen') && !cells.isChat('prompt')) {
@@ -347,11 +363,12 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
     if (end > 0)
       return pair((name) => chatOf(cells, turnsOf(cells, name).slice(0, end), turnsOf(cells, name).slice(end)));
   }
-  if (cells.has('prompt')) return pair((name) => completionOf(cells, 'prompt', name, hasChats));
+  if (cells.has('prompt')) return pair((name) => completionOf(cells, 'prompt', name, options));
   const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, turnsOf(cells, name, 'assistant')));
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
-  if (cells.has('instruction')) return after(alpacaPrompt(cells));
-  if (hasChats) throw cells.errorAbout('prompt', 'the row has no prompt, which it needs because other rows are chats');
+  if (cells.has('instruction')) return pair((name) => instructionOf(cells, name, options));
+  if (options.hasChats)
+    throw cells.errorAbout('prompt', 'the row has no prompt, which it needs because other rows are chats');
   const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (cells.isChat(name) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
   if (prompt === '')
@@ -364,9 +381,6 @@ export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
   while (length < a.length && a[length] === b[length]) length++;
   return length;
 }
-
-const looksLikeMessages = (text: string) =>
-  /^\[\s*'?\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(text);
 
 /** Reads the messages in a cell. If `role` is given, the cell may be plain text, which becomes one message. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
@@ -403,15 +417,4 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
     turns,
     variables: { ...(tools.length > 0 && { tools }), ...Object.fromEntries(entriesOf(others)) },
   };
-}
-
-/** The longest word allowed. A tokenizer needs hundreds of bytes of memory for each character of a word. */
-const maxWordLength = 1 << 20;
-
-/** Throws if a text is too large to tokenize. */
-export function checked(text: string): string {
-  if (text.length > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
-  if (text.length > maxWordLength && text.matchAll(/\s+|\S+/g).some(([word]) => word.length > maxWordLength))
-    throw new Error(`the document has a word of more than ${maxWordLength} characters`);
-  return text;
 }

@@ -1,24 +1,25 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashOf } from '../content-split.ts';
+import { Cells, checked } from './cells.ts';
+import { beginsWith } from './chat-answer.ts';
 import type { TemplateTokens, Variables } from './chat-dialect.ts';
-import { beginsWith, ChatTemplate, type LabelledText } from './chat-template.ts';
+import { ChatTemplate, type LabelledText } from './chat-template.ts';
 import {
-  Cells,
   type Chat,
-  checked,
   commonLength,
   type Document,
   type Example,
   exampleOf,
-  messagesAsText,
   promptLengthOf,
   promptTextOf,
   type RowFormat,
   remarkOn,
   splitTextOf,
+  systemTextOf,
   type TextFormat,
 } from './documents.ts';
+import { flagOf } from './messages.ts';
 import { sourceOf } from './tokenizer.ts';
 
 /** This bit is set in a token id if the token is a label, that is, if predicting it counts toward the loss. */
@@ -40,10 +41,14 @@ export interface EncodedRow {
   unused: string[];
   /** Decides the row's validation split. NaN if the row is marked as not trained. */
   splitHash: number;
+  /** Like `splitHash`, but also depends on the system messages. Absent if there are none. */
+  systemHash?: number;
   /** Identifies the prompt of a preference pair. */
   promptHash?: number;
   /** The summary counts the rows that have each remark. */
-  remark?: string;
+  remarks: string[];
+  /** The value of a column `label` that nothing has used: true, false, or `other` if it is not a flag. */
+  unusedLabel?: boolean | 'other';
 }
 
 /** The text from one special token to the next. A piece can be tokenized alone, since no token spans two pieces. */
@@ -80,13 +85,27 @@ export class Encoder {
    */
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
-    const example = exampleOf(cells, format, columns);
-    const hasAnswer = format !== 'text' && format !== 'classification';
-    const remark = hasAnswer && cells.hasMessagesAsText ? messagesAsText : remarkOn(example);
-    return { ...this.#encodeExample(example, cells.unused), ...(remark && { remark }) };
+    const example = exampleOf(cells, format, { ...columns, isTemplated: this.#isTemplated });
+    const encoded = this.#encodeExample(example, cells.unused);
+    const remarks = [remarkOn(example) ?? []].flat();
+    if (format === 'text' || format === 'classification' || example.kind === 'untrained')
+      return { ...encoded, remarks };
+    const chats = (example.kind === 'preference' ? [example.chosen, example.rejected] : [example]).filter(isChat);
+    const system = systemTextOf(example);
+    return {
+      ...encoded,
+      remarks: [
+        ...new Set([...cells.remarks, ...remarks, ...chats.flatMap((chat) => this.#chatTemplate().remarksOn(chat))]),
+      ],
+      ...(system !== '' && { systemHash: splitHashOf(system + splitTextOf(example)) }),
+      ...(cells.unused.includes(cells.nameOf('label')!) &&
+        cells.has('label') && { unusedLabel: flagOf(cells.peek('label')) ?? 'other' }),
+    };
   }
 
-  #encodeExample(example: Example, unused: string[]): EncodedRow {
+  readonly #isTemplated = (prompt: string, answer: string) => this.#chatTemplate().isAppliedTo(prompt, answer);
+
+  #encodeExample(example: Example, unused: string[]): Omit<EncodedRow, 'remarks'> {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
     const splitHash = splitHashOf(splitTextOf(example));
     if (example.kind === 'classified')
@@ -97,7 +116,7 @@ export class Encoder {
         splitHash,
       };
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
-    const chats = documents.filter((document) => document.kind === 'chat');
+    const chats = documents.filter(isChat);
     // DPO compares the two answers of a pair, so both must be rendered with the same template variables.
     const firstVariables = chats.length > 1 ? this.#chatTemplate().sharedVariables(chats) : undefined;
     const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document, firstVariables));
@@ -133,7 +152,7 @@ export class Encoder {
   #plain(document: Exclude<Document, Chat>): Uint32Array {
     if (document.kind === 'text')
       return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), 0);
-    const ids = this.#withEos(this.#withBos(checked(document.prompt + document.text)));
+    const ids = this.#withEos(this.#withBos(checked(document.prompt + (document.thought ?? '') + document.text)));
     return labelled(ids, commonLength(this.#withBos(document.prompt), ids));
   }
 
@@ -239,6 +258,8 @@ export function firstLabelOf(tokens: Uint32Array): number {
   for (let at = 1; at < tokens.length; at++) if (tokens[at]! & labelBit) return at;
   return 0;
 }
+
+const isChat = (example: Example) => example.kind === 'chat';
 
 const labelled = (ids: readonly number[], first: number) =>
   Uint32Array.from(ids).map((id, at) => (at < first ? id : id | labelBit));

@@ -19,6 +19,11 @@ export interface Message {
 export interface Turn {
   message: Message;
   isTrained: boolean;
+  /**
+   * Set for an answer whose text up to `</think>` is reasoning, although it has no `<think>`. Many models have that tag
+   * at the end of their prompt, so their saved outputs lack it.
+   */
+  isRawOutput?: true;
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -50,6 +55,8 @@ export function splitReasoning(text: string): { reasoning: string; answer: strin
   const [block, reasoning = ''] = /^\s*<think>(.*?)<\/think>\n*/s.exec(text) ?? [''];
   return { reasoning: reasoning.trim(), answer: text.slice(block.length) };
 }
+
+const hasOnlyThinkEnd = (text: string) => text.split('</think>').length === 2 && !text.includes('<think>');
 
 /** Whether a value is meant as a message. Other data may have a key `role` or `from` too, so that key is not enough. */
 export function isMessage(given: unknown): boolean {
@@ -101,7 +108,8 @@ export function turnOf(given: unknown, name: string): Turn {
     ...(toolCalls.length > 0 && { tool_calls: toolCalls }),
   };
   if (body === undefined && Object.keys(extras).length === 0) throw new Error(`the content of ${name} is missing`);
-  return { message: { ...fields, role, content: text, ...extras }, isTrained };
+  const isRawOutput = role === 'assistant' && (reasoning + thought).trim() === '' && hasOnlyThinkEnd(text);
+  return { message: { ...fields, role, content: text, ...extras }, isTrained, ...(isRawOutput && { isRawOutput }) };
 }
 
 /** Parses a `function_call` message of ShareGPT. Its text is the call as JSON, optionally preceded by reasoning. */
@@ -120,6 +128,10 @@ const partKinds = new Map<unknown, 'text' | 'thought'>([
 
 function contentOf(content: unknown = '', name: string): { text: string; thought: string; calls: unknown[] } {
   const result = { text: '', thought: '', calls: [] as unknown[] };
+  if (Array.isArray(content) && content.length > 0 && content.every((part) => typeof part === 'string'))
+    throw new Error(
+      `the content of ${name} is a list of strings, which may be lines or alternatives; join it into one`,
+    );
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
     // Reject an object that has no `type`, such as a tool's result. Otherwise its fields could be silently dropped.

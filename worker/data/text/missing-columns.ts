@@ -1,6 +1,7 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { quoted } from '../../format.ts';
-import { Cells, exampleOf, MissingColumnError, type RowFormat, type TextFormat } from './documents.ts';
+import { Cells, MissingColumnError } from './cells.ts';
+import { exampleOf, type RowFormat, type TextFormat } from './documents.ts';
 
 /*
  * A column that a whole file lacks is a mistake in the job's settings, and not a corrupt row. Skipping such rows would
@@ -58,8 +59,7 @@ function missingColumnOf(row: unknown, options: FileFormat): string | undefined 
 
 /** A chat comes first, because `prompt` and `completion` would train an Instruct model without its chat template. */
 function adviceOnColumns(options: RowFormat): string {
-  // Built-in programs have the option `columns`, but `textDataset` does not.
-  if (!('columns' in options)) {
+  if (!options.isBuiltin) {
     if (options.format === 'alpaca') return 'name the columns instruction and output';
     const standard = 'instruction and output, messages, prompt and completion, or text';
     return `name the columns ${standard}; or set the options column and promptColumn`;

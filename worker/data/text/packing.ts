@@ -22,6 +22,8 @@ export interface PackingRequest {
   maxDocuments?: number | undefined;
   /** Whether an overlong sequence is split across samples. Otherwise it is truncated. */
   splits: (sequence: number) => boolean;
+  /** Whether a sequence is dropped, because its row must not be truncated and is too long. Default: none is. */
+  drops?: (sequence: number) => boolean;
   /** Whether to use the sequence with this index. */
   includes: (sequence: number) => boolean;
 }
@@ -31,7 +33,7 @@ export interface SequenceCounts {
   kept: number;
   /** The number of sequences that are truncated. */
   cut: number;
-  /** The number of sequences that are dropped because truncation would leave no token that counts toward the loss. */
+  /** The number of sequences that are dropped: by `drops`, or as truncation would leave no token for the loss. */
   dropped: number;
   /** The length of the longest sequence. With this `sequenceLength`, nothing would be truncated. */
   longest: number;
@@ -113,6 +115,27 @@ export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest)
   return undefined;
 }
 
+/** The number of samples that {@link planPacking} would give. */
+export function countSamples(rows: SequenceIndex, request: PackingRequest): number {
+  const { sequenceLength, maxDocuments = Infinity } = request;
+  return binCount(fillBins(piecesOf(rows, request).lengths, sequenceLength, maxDocuments));
+}
+
+/**
+ * Returns the `sequenceLength` that each row needs to stay whole: that of its longest sequence, or for a preference pair
+ * that of all its sequences. Plain text needs 0, because it is split over several samples.
+ */
+export function neededLengths({ ends, rows, kinds }: CorpusIndex, numRows: number, arePairs: boolean): Uint32Array {
+  const needed = new Uint32Array(shared(numRows, 4));
+  ends.forEach((end, at) => {
+    if (kinds[at] === sequenceKinds.text) return;
+    const length = end - (ends[at - 1] ?? 0) - 1;
+    const row = rows[at]!;
+    needed[row] = arePairs ? needed[row]! + length : Math.max(needed[row]!, length);
+  });
+  return needed;
+}
+
 export interface PairPlan extends PackingPlan {
   /** The length of each sample's chosen answer. The chosen answer comes before the rejected answer. */
   chosenLengths: Uint32Array;
@@ -125,7 +148,7 @@ export interface PairPlan extends PackingPlan {
  */
 export function planPairs(
   { ends, firstLabels, rows, kinds }: CorpusIndex,
-  { sequenceLength, includes }: Pick<PackingRequest, 'sequenceLength' | 'includes'>,
+  { sequenceLength, includes, drops }: Pick<PackingRequest, 'sequenceLength' | 'includes' | 'drops'>,
 ): PairPlan {
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0, maxDocuments: 2 };
   const starts = new Float64Array(shared(ends.length, 8));
@@ -152,7 +175,7 @@ export function planPairs(
       });
     });
     const used = fitting.map((answer) => sum(answer.map(({ length }) => length)));
-    if (used.includes(0)) {
+    if (used.includes(0) || drops?.(first)) {
       counts.dropped++;
       continue;
     }
@@ -186,7 +209,7 @@ function piecesOf(rows: SequenceIndex, request: PackingRequest) {
 
 function forEachPiece(
   { ends, firstLabels }: SequenceIndex,
-  { sequenceLength, splits, includes }: PackingRequest,
+  { sequenceLength, splits, includes, drops }: PackingRequest,
   visit: (start: number, length: number) => void,
 ): SequenceCounts {
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
@@ -195,7 +218,7 @@ function forEachPiece(
     const start = ends[row - 1] ?? 0;
     const length = end - start - 1;
     counts.longest = Math.max(counts.longest, length);
-    if (firstLabels[row] === 0 || firstLabels[row]! > sequenceLength) return void counts.dropped++;
+    if (firstLabels[row] === 0 || firstLabels[row]! > sequenceLength || drops?.(row)) return void counts.dropped++;
     const used = splits(row) ? length : Math.min(length, sequenceLength);
     counts[used < length ? 'cut' : 'kept']++;
     counts.positions += used;

@@ -127,3 +127,48 @@ describe('the rows of a damaged text file', () => {
       await assert.rejects(read(name, contents), error);
   });
 });
+
+describe('the rows of an odd file', () => {
+  it('are read from .ndjson, and with an extension in any case', async () => {
+    for (const name of ['a.ndjson', 'a.JSONL']) assert.deepEqual((await read(name, '{"a":1}\n')).values, [{ a: 1 }]);
+    assert.deepEqual((await read('a.CSV.GZ', gzipSync('a\nb'))).values, [{ a: 'b' }]);
+  });
+
+  it('are refused in a Git LFS pointer of any format', async () => {
+    const pointer = `version https://git-lfs.github.com/spec/v1\noid sha256:${'ab'.repeat(32)}\nsize 12345\n`;
+    for (const name of ['a.txt', 'a.csv', 'a.jsonl.gz', 'a.parquet'])
+      await assert.rejects(read(name, pointer), /is a Git LFS pointer, and not the data; run git lfs pull/);
+  });
+
+  it('name semicolons and an unclosed quote as the cause, whatever the size', async () => {
+    for (const text of ['a;b\n1;2', '"a";"b"\n"1";"2"', 'a;b\n1,5;2', 'sep=;\na;b'])
+      await assert.rejects(read('a.csv', text), /separated by semicolons; save it with commas/);
+    assert.deepEqual((await read('a.csv', '"a;b"\n1;2')).values, [{ 'a;b': '1;2' }]);
+    for (const rows of [1, 20_000])
+      for (const [name, encode] of [
+        ['a.csv', String],
+        ['a.csv.gz', gzipSync],
+      ] as const)
+        await assert.rejects(
+          read(name, encode(`a,b\n1,"2\n${`3,${'4'.repeat(999)}\n`.repeat(rows)}`)),
+          /line 2.*a quote is .*not closed/,
+        );
+  });
+
+  it('end at the limit of a row in a gzip file, also in blank lines', async () => {
+    for (const [name, filler] of [
+      ['a.txt.gz', 'a'],
+      ['a.jsonl.gz', '\n'],
+      ['a.json.gz', ' \r\n'],
+      ['a.csv.gz', '\n'],
+    ] as const) {
+      const members = Array<Uint8Array>(4096).fill(gzipSync(Buffer.alloc(1 << 20, filler)));
+      await assert.rejects(read(name, Buffer.concat(members)), /a row, or a run of blank lines, exceeds 16 MiB/);
+    }
+    const spread = gzipSync(`a${'\n'.repeat(10 << 20)}b${'\n'.repeat(10 << 20)}c`);
+    assert.deepEqual(
+      (await read('a.txt.gz', spread)).positions,
+      [1, 2, 3].map((at) => `line ${(at - 1) * (10 << 20) + 1}`),
+    );
+  });
+}).timeout(60_000);

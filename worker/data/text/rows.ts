@@ -9,8 +9,10 @@ import { loadBlock } from '../shards/block-reader.ts';
 import type { DataFile } from '../shards/files.ts';
 import { float, fromJson } from './python-values.ts';
 
-export const textExtensions = /\.(?:(txt|jsonl|json|csv)(\.gz)?|(parquet))$/;
+export const textExtensions = /\.(?:(txt|jsonl|ndjson|json|csv)(\.gz)?|(parquet))$/i;
 export const maxRowBytes = 16 << 20;
+/** More than a parser reads beyond the row that it returns. */
+const maxReadAheadBytes = 1 << 20;
 
 /** One record of a file. For a `.txt` file, `value` is a string. */
 export interface Row {
@@ -55,19 +57,32 @@ function unskippable(file: string, position: string, cause: unknown): ProgramErr
 }
 
 /** @throws ProgramError if the file is damaged so that its rows cannot be told apart */
-export async function* readRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
+export async function* readRows(file: DataFile, given: RowOptions): AsyncGenerator<Row> {
   const { name } = file;
-  const [extension, format, gzip, parquet] = textExtensions.exec(name) ?? [];
+  const [extension, format, gzip, parquet] = textExtensions.exec(name.toLowerCase()) ?? [];
   if (extension === undefined)
     throw new ProgramError(
       'badData',
       `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
     );
-  if (parquet !== undefined) return yield* parquetRows(file, options);
-  const chunks = withoutBom(
-    name,
-    gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {}),
-  );
+  if (parquet !== undefined) return yield* parquetRows(file, given);
+  const stored = refusingPointer(name, file.stream());
+  let bytesSinceRow = 0;
+  // A small gzip file can expand to gigabytes without ever ending a row, so do not look for the end of such a row.
+  async function* expanded(): Chunks {
+    for await (const chunk of pipeline(stored, createGunzip(), () => {}) as Chunks) {
+      bytesSinceRow += chunk.length;
+      if (bytesSinceRow > maxRowBytes + maxReadAheadBytes)
+        throw new Error(`a row, or a run of blank lines, exceeds ${maxRowBytes >> 20} MiB`);
+      yield chunk;
+    }
+  }
+  const chunks = withoutBom(name, gzip === undefined ? stored : expanded());
+  const skip: RowOptions['skip'] = (error) => {
+    bytesSinceRow = 0;
+    given.skip(error);
+  };
+  const options = { ...given, skip };
   let rows: AsyncIterable<Row>;
   if (format === 'csv') rows = csvRows(name, chunks, options);
   else if (format === 'txt') rows = parsed(name, lines(chunks, options.sampleBy === 'line'), String, options);
@@ -76,10 +91,22 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
   try {
     for await (const row of rows) {
       position = `after ${row.position}`;
+      bytesSinceRow = 0;
       yield row;
     }
   } catch (error) {
     throw error instanceof ProgramError ? error : unskippable(name, position, error);
+  }
+}
+
+/** A clone without Git LFS has a file of three lines in place of each large file. */
+async function* refusingPointer(file: string, chunks: Chunks): Chunks {
+  let isFirst = true;
+  for await (const chunk of chunks) {
+    if (isFirst && /^version https:\/\/git-lfs\S+\r?\noid /.test(Buffer.from(chunk.subarray(0, 128)).toString()))
+      throw new ProgramError('badData', `${file} is a Git LFS pointer, and not the data; run git lfs pull`);
+    yield chunk;
+    isFirst = false;
   }
 }
 
@@ -121,8 +148,10 @@ function jsonRowOf(text: string): unknown {
 async function* parquetRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
   const { columns, labelColumn = '', noColumnsError, skip } = options;
   const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
-  const footer = await readFooter(file).catch((error: unknown) => {
-    throw error instanceof SampleError ? unskippable(file.name, error.position, error.cause) : error;
+  const footer = await readFooter(file).catch(async (error: unknown) => {
+    if (!(error instanceof SampleError)) throw error;
+    await Array.fromAsync(refusingPointer(file.name, file.stream(0, Math.min(128, await file.size()))));
+    throw unskippable(file.name, error.position, error.cause);
   });
   const listed = footer.classNames.get(labelColumn);
   // `ClassLabel(num_classes=2)` names its classes 0 and 1, which says nothing about them.
@@ -219,7 +248,10 @@ async function* csvRecords(file: string, chunks: Chunks): AsyncGenerator<CsvReco
   const { parse } = await import('csv-parse');
   async function* limited() {
     let lineBytes = 0;
+    let isFirst = true;
     for await (const chunk of chunks) {
+      if (isFirst) requireCommas(file, chunk);
+      isFirst = false;
       // Limit the line length here, because the parser's own limit does not count empty fields.
       lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
       if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
@@ -247,10 +279,29 @@ async function* csvRecords(file: string, chunks: Chunks): AsyncGenerator<CsvReco
     yield* pipeline(limited(), parser, () => {});
   } catch (error) {
     if (error instanceof ProgramError) throw error;
-    const isQuote = /QUOTE/.test((error as CsvError).code);
-    const cause = isQuote ? 'a quote is misplaced or not closed; put its cell in quotes, and write "" for "' : error;
+    const causes = {
+      quote: 'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
+      size: `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`,
+    };
+    const { code } = error as CsvError;
+    let cause = error;
+    if (/QUOTE/.test(code)) cause = causes.quote;
+    else if (code === 'CSV_MAX_RECORD_SIZE') cause = causes.size;
     throw unskippable(file, `line ${recordLines + parser.info.empty_lines + 1}`, cause);
   }
+}
+
+/** Throws if the header at the start of `chunk` has another separator, as spreadsheets write in many countries. */
+function requireCommas(file: string, chunk: Uint8Array): void {
+  const [header = ''] = Buffer.from(chunk.subarray(0, 1 << 16))
+    .toString('latin1')
+    .trimStart()
+    .split(/[\r\n]/, 1);
+  const unquoted = header.replaceAll(/"[^"]*"/g, '');
+  const [separator] = /[;\t]/.exec(unquoted) ?? [];
+  if (separator === undefined || unquoted.includes(',')) return;
+  const problem = `the columns of ${file} are separated by ${separator === ';' ? 'semicolons' : 'tabs'}`;
+  throw new ProgramError('badData', `${problem}; save it with commas between the columns`);
 }
 
 /** Throws if a column name repeats, because the parser would keep only the last such column. Empty names may repeat. */
@@ -282,12 +333,24 @@ class RowBuffer {
   }
 }
 
+function isBlank(bytes: Uint8Array, start: number, end: number): boolean {
+  let at = start;
+  while (at < end && (bytes[at] === 0x20 || bytes[at] === 0x09 || bytes[at] === 0x0d)) at++;
+  return at === end;
+}
+
 async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
   const buffer = new RowBuffer();
   let line = 1;
   for await (const chunk of chunks) {
     for (let start = 0; start < chunk.length; ) {
       const newline = byLine ? chunk.indexOf(0x0a, start) : -1;
+      // Pass over blank lines here, because yielding millions of them would take seconds.
+      if (newline >= 0 && buffer.length === 0 && isBlank(chunk, start, newline)) {
+        line++;
+        start = newline + 1;
+        continue;
+      }
       buffer.add(chunk.subarray(start, newline < 0 ? undefined : newline));
       if (newline < 0) break;
       yield { position: `line ${line++}`, bytes: buffer.take() };

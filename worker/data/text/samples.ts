@@ -6,11 +6,12 @@ import { describeClasses } from '../dataset-info.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { listOfFiles } from '../shards/files.ts';
 import { type Corpus, readTokens } from './corpus.ts';
-import { equalAnswers, messagesAsText } from './documents.ts';
 import { labelBit } from './encode.ts';
 import {
   chooseMaxDocuments,
   chooseSequenceLength,
+  countSamples,
+  neededLengths,
   type PackingPlan,
   type PackingRequest,
   type PairPlan,
@@ -19,6 +20,7 @@ import {
   type SequenceCounts,
   sequenceKinds,
 } from './packing.ts';
+import { leavingOut, remarks } from './remarks.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
 import { sourceOf } from './tokenizer.ts';
 
@@ -32,6 +34,8 @@ export interface SampleOptions {
   padId: number;
   /** The most rows in a packed sample. Default: no limit. */
   maxDocuments?: number | undefined;
+  /** Whether a chat or a pair that exceeds `sequenceLength` is dropped instead of truncated. Default: false. */
+  neverCuts?: boolean;
   /**
    * Selects rows by index. Default: all rows. Different selections must have different values of `name`, because `name`
    * is part of a cache key.
@@ -98,11 +102,22 @@ function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, op
   return { numSamples: sampleEnds.length, getItem };
 }
 
+/** The number of samples of {@link packedSamples}. */
+export const countPacked = (corpus: Corpus, options: SampleOptions) => countSamples(corpus, requestOf(corpus, options));
+
+export const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
+
+/** The {@link neededLengths} of a corpus's rows. */
+export const rowLengthsOf = (corpus: Corpus): Uint32Array =>
+  sharedAcrossThreads(JSON.stringify(['row lengths', corpus.checksum, corpus.numRows, corpus.formats]), () =>
+    neededLengths(corpus, corpus.numRows, hasPairs(corpus)),
+  );
+
 export type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
 
 /** Chooses `sequenceLength` and `maxDocuments` for packing. The length may grow up to `maxLength`. */
 export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: number): SampleShape {
-  if (corpus.formats[0] === 'preference')
+  if (hasPairs(corpus))
     return { sequenceLength: options.sequenceLength, maxDocuments: pairPlan(corpus, options).maxDocuments };
   return sharedAcrossThreads(keyOf(`shape up to ${maxLength}`, corpus, options), () => {
     const request = requestOf(corpus, options);
@@ -198,12 +213,17 @@ function keyOf(kind: string, { checksum, formats }: Corpus, options: SampleOptio
   return JSON.stringify([kind, checksum, formats, options.name, options.sequenceLength, options.maxDocuments]);
 }
 
-function requestOf(
-  { rows, kinds }: Corpus,
-  { sequenceLength, maxDocuments, includes = () => true }: SampleOptions,
-): PackingRequest {
-  const splits = (at: number) => kinds[at] === sequenceKinds.text;
-  return { sequenceLength, maxDocuments, splits, includes: (at) => includes(rows[at]!) };
+function requestOf(corpus: Corpus, options: SampleOptions): PackingRequest {
+  const { rows, kinds } = corpus;
+  const { sequenceLength, maxDocuments, neverCuts, includes = () => true } = options;
+  const lengths = neverCuts ? rowLengthsOf(corpus) : undefined;
+  return {
+    sequenceLength,
+    maxDocuments,
+    splits: (at) => kinds[at] === sequenceKinds.text,
+    includes: (at) => includes(rows[at]!),
+    ...(lengths && { drops: (at) => lengths[rows[at]!]! > sequenceLength }),
+  };
 }
 
 function plan(corpus: Corpus, options: SampleOptions): PackingPlan {
@@ -253,13 +273,20 @@ function report(
   const units = isSplit ? formatCount(kept + cut + dropped, 'sequence') : rows;
   const isTooShort = longest > sequenceLength && corpus.formats.join() !== 'text' && cut + dropped > 0;
   const advice = adviceOnLength(longest, options);
-  // A pair with equal answers has no split hash, and so is never held out.
-  const equalPairs = isHeldOut ? 0 : (corpus.remarks[equalAnswers] ?? 0);
+  // A row that is left out has no split hash, and so is never held out.
+  const remarked = Object.entries(isHeldOut ? {} : corpus.remarks);
+  const leftOut = remarked.filter(([remark]) => leavingOut.includes(remark));
+  const marks = untrained - leftOut.reduce((sum, [, number]) => sum + number, 0);
   const corrupt = corpus.skipped.length > 0 && formatCount(corpus.skipped.length, 'corrupt row');
   if (numSamples === 0) {
-    let reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
+    let reason = isTooShort
+      ? `${options.neverCuts ? 'none' : 'no trainable token'} of its ${rows} fits; ${advice}`
+      : 'no row has two tokens';
     if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
-    if (equalPairs === numRows) reason = 'chosen equals rejected in all its rows; correct columns, or the data';
+    if (marks === 0 && untrained === numRows) {
+      const causes = leftOut.map(([remark]) => remark.replace('left out because ', ''));
+      reason = `${causes.join(' or ')} in all its rows; correct columns, or the data`;
+    }
     if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
     if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
     throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
@@ -267,19 +294,19 @@ function report(
   const split = isSplit ? ` in ${units}, as the chat template writes earlier turns differently` : '';
   const fates = [
     `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped + unlabelled)} dropped`,
-    untrained > equalPairs && `${formatInteger(untrained - equalPairs)} marked as not trained`,
-    equalPairs > 0 && `${formatInteger(equalPairs)} ${equalAnswers}`,
+    marks > 0 && `${formatInteger(marks)} marked as not trained`,
+    ...leftOut.map(([remark, number]) => `${formatInteger(number)} ${remark}`),
     corrupt && `besides ${corrupt}`,
   ];
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const unused = isHeldOut ? [] : corpus.unused.map((each) => quoted(each.slice(0, 48)));
-  const remarks = Object.entries(isHeldOut ? {} : corpus.remarks).filter(([remark]) => remark !== equalAnswers);
+  const others = remarked.filter(([remark]) => !leavingOut.includes(remark));
   const parts = [
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
     options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
     `${formatCount(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
-    ...remarks.map(([remark, number]) => `${formatCount(number, 'row')} ${remark}`),
+    ...others.map(([remark, number]) => `${formatCount(number, 'row')} ${remark}`),
     trainedRows > 0 && `${formatCount(trainedRows, 'row')} also in the training data`,
     trainedPrompts > 0 && `${formatCount(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,
@@ -287,7 +314,7 @@ function report(
   const loss = ([fate, number]: [string, number]) =>
     `${formatInteger(number)} of ${units} ${number === 1 ? 'was' : 'were'} ${fate}`;
   const losses = Object.entries({ cut, dropped }).filter(([, number]) => number > 0);
-  const rowsWithMessages = isHeldOut ? undefined : corpus.remarks[messagesAsText];
+  const rowsWithMessages = isHeldOut ? undefined : corpus.remarks[remarks.messagesAsText];
   const warnings = [
     isTooShort && `${losses.map(loss).join(', and ')}; ${advice}`,
     unlabelled > 0 &&
@@ -304,12 +331,13 @@ function report(
 }
 
 /** Suggests the length that would keep all rows whole, unless the model would refuse that length. */
-function adviceOnLength(longest: number, { sequenceLength, tokenizer }: SampleOptions): string {
+function adviceOnLength(longest: number, { sequenceLength, tokenizer, neverCuts }: SampleOptions): string {
   const { contextLength = Infinity } = tokenizer;
   if (longest <= contextLength) return `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
   const lengths = `the longest has ${longest} tokens, sequenceLength is ${sequenceLength}`;
   const advice = 'to keep all, shorten the rows, or use a model with a longer context';
-  return `${lengths}, and the model takes at most ${contextLength}; ${advice}`;
+  const cutting = neverCuts ? `; to cut the long rows instead, set sequenceLength: ${sequenceLength}` : '';
+  return `${lengths}, and the model takes at most ${contextLength}; ${advice}${cutting}`;
 }
 
 const maxShownCharacters = 400;

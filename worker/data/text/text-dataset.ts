@@ -1,12 +1,13 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { quoted } from '../../format.ts';
+import { formatCount, quoted } from '../../format.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownOptions } from '../samples.ts';
-import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
-import { type DataFiles, type FileOptions, openFiles, optionsFor } from '../shards/files.ts';
+import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../scope.ts';
+import { type DataFiles, type FileOptions, type FileRole, openFiles, optionsFor } from '../shards/files.ts';
 import { type Corpus, loadCorpus, usesChatTemplate } from './corpus.ts';
-import { type DocumentOptions, type RowFormat, textFormats } from './documents.ts';
+import { type DocumentOptions, type RowFormat, standardColumns, textFormats } from './documents.ts';
+import { newReadings } from './remarks.ts';
 import { textExtensions } from './rows.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
 import { checkCount, type PackedDataset, type SequenceDataset } from './sequence.ts';
@@ -25,7 +26,7 @@ export interface TextDatasetOptions extends DocumentOptions, FileOptions {
   packing?: boolean | 'best-fit';
   /** With `best-fit`, the maximum number of rows per sample. Pass the same value to the model. Default: no limit. */
   maxDocuments?: number;
-  /** Jinja source that renders `messages`. Default: the pretrained model's template. */
+  /** Jinja source that renders chats, and also prompts that are strings. Default: the model's template, for chats. */
   chatTemplate?: string | undefined;
   /** Whether the loss covers only the assistant's turns of a chat. Default: true. */
   assistantOnlyLoss?: boolean;
@@ -47,6 +48,7 @@ const optionNames = [
   'format',
   'column',
   'promptColumn',
+  'columns',
   'sampleBy',
   'headers',
 ];
@@ -78,7 +80,9 @@ export async function textDataset<Options extends TextDatasetOptions>(
   checkChoice('packing', givenPacking, [true, false, 'best-fit']);
   checkChoice('sampleBy', options.sampleBy, ['line', 'document']);
   checkChoice('format', options.format, textFormats);
-  const { corpus, tokenizer, name } = await openCorpus(dataFiles, corpusOptions);
+  for (const column of Object.keys(options.columns ?? {})) checkChoice('a key of columns', column, standardColumns);
+  const appliesTemplate = options.chatTemplate !== undefined;
+  const { corpus, tokenizer, name } = await openCorpus(dataFiles, { ...corpusOptions, appliesTemplate });
   if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().text = { hasChats: true };
   const isText = corpus.formats.join() === 'text';
   const packing = givenPacking ?? isText;
@@ -113,9 +117,10 @@ const isLocation = (value: unknown) => typeof value === 'string' || value instan
 export async function openCorpus(
   dataFiles: DataFiles,
   options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,
+  role: FileRole = {},
 ): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string; files: string[] }> {
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
-  const files = await openFiles(dataFiles, textExtensions, options);
+  const files = await openFiles(dataFiles, textExtensions, options, role);
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
   for (const { name, instead, exported } of sourceOf(tokenizer)?.ignored ?? []) {
     const message = `the tokenizer's setting ${name} is ignored${exported ? ', and changed in the export' : ''}`;
@@ -131,9 +136,12 @@ export async function openCorpus(
     specialTokens: { ...(eosId !== undefined && { eos_token: tokenizer.decode([eosId]) }), ...tokenizer.specialTokens },
     assistantOnlyLoss,
   };
-  const key = JSON.stringify(['textDataset', dataFiles, options]);
+  const key = JSON.stringify(['textDataset', dataFiles, options, role.heldOut]);
   const corpus = await sharedAcrossThreads(key, () => loadCorpus({ files, tokenizer, settings, columns }));
   registerInput('files', () => [corpus.ends.length, corpus.checksum]);
+  for (const [remark, rows] of Object.entries(corpus.remarks))
+    if (newReadings.has(remark))
+      noteNewDefault(`the data has ${formatCount(rows, 'row')} ${remark}`, newReadings.get(remark));
   const others = files.length > 1 ? ` and ${files.length - 1} more` : '';
   return { corpus, tokenizer, name: nameOf(files[0]!.name) + others, files: files.map(({ name }) => name) };
 }

@@ -43,7 +43,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
   const { sequenceLength, dtype } = options;
   checkCount('sequenceLength', sequenceLength);
   const tokenBytes = Tokens.BYTES_PER_ELEMENT;
-  const files = await openFiles(dataFiles, /\.bin$/, options);
+  const files = await openFiles(dataFiles, /\.bin$/i, options);
   const lengths = await sharedAcrossThreads(JSON.stringify(['tokenDataset', dataFiles, dtype]), () =>
     mapFiles(files, (file) => countTokens(file, tokenBytes)),
   );

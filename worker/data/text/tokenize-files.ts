@@ -2,18 +2,18 @@ import { crc32 } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { throttled } from '../../io/progress.ts';
+import { normalizedLabel } from '../class-names.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { type DataScope, dataScope } from '../scope.ts';
 import { type DataFile, emptyDataset } from '../shards/files.ts';
+import { Cells } from './cells.ts';
 import { type CorpusRequest, type Description, hashOf, indexEntries, joined } from './corpus-index.ts';
 import {
-  Cells,
   columnsOf,
   detectFormat,
   exampleOf,
   labelColumnOf,
   labelOf,
-  normalizedLabel,
   optionalColumns,
   type RowFormat,
   type TextFormat,
@@ -69,8 +69,13 @@ export async function tokenize(
   const remarks: Description['remarks'] = {};
   const progress = throttledProgress();
   const labels = new Map<string, number>();
-  const labelIndexOf = (label: string) => {
+  const labelStatistics: Description['labelStatistics'] = [];
+  /** For each value of an unused column `label`, the first file that has it. */
+  const unusedLabels = new Map<boolean | 'other', string>();
+  const countLabel = (label: string, splitHash: number) => {
     if (!labels.has(label)) labels.set(label, labels.size);
+    const { rows = 0, highestHash = 0 } = labelStatistics[labels.get(label)!] ?? {};
+    labelStatistics[labels.get(label)!] = { rows: rows + 1, highestHash: Math.max(highestHash, splitHash) };
     if (labels.size <= maxClasses) return labels.get(label)!;
     const problem = `column ${columns.labels!.column} has more than ${maxClasses} distinct values`;
     throw new ProgramError('badData', `${problem}; set labelColumn to the column of the classes`);
@@ -102,11 +107,14 @@ export async function tokenize(
         const label = ofRows === 'classification' ? labelOf(new Cells(value, ofFile), ofFile.labels!) : undefined;
         // Hash the class name instead of the class index, because a class's index differs between datasets.
         const hash = hashOf(each, label);
-        if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
+        if (label !== undefined)
+          each.sequences[0]![each.sequences[0]!.length - 1]! += countLabel(label, each.splitHash);
         const prompt = mayBeChat(ofRows) && !hasChats ? new Cells(value, ofFile).peek('prompt') : undefined;
         if (typeof prompt === 'string') prompts[specialPattern?.test(prompt) ? 'templated' : 'plain'] += 1;
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
-        if (each.remark !== undefined) remarks[each.remark] = (remarks[each.remark] ?? 0) + 1;
+        for (const remark of each.remarks) remarks[remark] = (remarks[remark] ?? 0) + 1;
+        if (each.unusedLabel !== undefined && !unusedLabels.has(each.unusedLabel))
+          unusedLabels.set(each.unusedLabel, file);
         index.push(...indexEntries(each, numRows++, ofRows, hash));
         return each.sequences;
       });
@@ -171,19 +179,32 @@ export async function tokenize(
   if (numRows === 0 && advised !== undefined) throw new ProgramError('badData', advised.message);
   if (format === undefined) throw emptyDataset(files);
   if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!.file, namesOf(firstRow!));
+  if (unusedLabels.has(false) && !unusedLabels.has('other')) throw unclearLabel(unusedLabels.get(false)!, columns);
+  const hasStringChats = columns.appliesTemplate === true && prompts.plain + prompts.templated > 0;
   checksum = crc32([...labels.keys()].join(), checksum);
   return {
     formats: [...formats],
-    hasChats: hasChats === true,
-    hasPlainPrompts: prompts.plain > 0 && prompts.plain >= prompts.templated,
+    hasChats: hasChats === true || hasStringChats,
+    hasPlainPrompts: !hasStringChats && prompts.plain > 0 && prompts.plain >= prompts.templated,
     numRows,
     unused: [...unused],
     remarks,
     checksum,
     labels: [...labels.keys()],
+    labelStatistics,
     classLists: [...classLists.values()],
     skipped,
   };
+}
+
+function unclearLabel(file: string, { isBuiltin }: RowFormat): ProgramError {
+  const problem = `column label of ${file} has only true and false, or 1 and 0, so it may mark the rows to train, or mean something else`;
+  const selecting = `to train only the rows with true or 1, set columns: { label: ${isBuiltin ? 'label' : "'label'"} }`;
+  const where = isBuiltin ? ', as in data: { path, columns }' : '';
+  return new ProgramError(
+    'badData',
+    `${problem}; ${selecting}, and to train all rows, columns: { label: false }${where}`,
+  );
 }
 
 const rowOptionsOf = (columns: RowFormat, skip: RowOptions['skip']): RowOptions => ({
@@ -228,7 +249,7 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
           : undefined;
         if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
         // In a Parquet file, checking one usable row is enough, because all rows have the same columns and types.
-        const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
+        const isDecided = example === undefined || (example.kind !== 'untrained' && /\.parquet$/i.test(file.name));
         if (isDecided && rowsLeft === Infinity) break;
       } catch {
         // The row is corrupt.

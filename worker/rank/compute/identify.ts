@@ -50,7 +50,11 @@ export async function identify(
     monitor: validated ? `${validated.monitor.mode} ${validated.monitor.metric}` : 'none',
   };
   return {
-    aspects: Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
+    aspects: {
+      ...Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
+      // The version of the defaults for data. The checkpoints of Hayate 0.7 lack it.
+      defaults: '2',
+    },
     // Only the summary of a text dataset has a sample.
     ...(data?.summaries.some(({ sample }) => sample !== undefined) && { encodingVersion }),
     builtin: spec.program.builtin ?? '',

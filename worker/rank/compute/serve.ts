@@ -231,8 +231,7 @@ class Compute {
     if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
     const { frozenEndToken } = compiled.model.pretrained ?? {};
     const { samples } = compiled.data;
-    const { maxWorldSize = worldSize } = config;
-    const reviewed = { training, maxWorldSize, samples, text: fingerprint?.text ?? {}, frozenEndToken };
+    const reviewed = { training, text: fingerprint?.text ?? {}, frozenEndToken };
     if (config.rank === 0)
       for (const warning of learningWarnings(reviewed)) this.#post({ kind: 'warning', ...warning });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
@@ -253,6 +252,7 @@ class Compute {
       ...(dataMessages.length > 0 && { data: dataMessages }),
       identity: await identify(config, compiled, fingerprint),
       ...(split && { split }),
+      newDefaults: fingerprint?.newDefaults ?? [],
       hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
@@ -410,7 +410,7 @@ function readData(
     onProgress: (tokenizedRows: number | undefined) =>
       post({ kind: 'progress', ...(tokenizedRows !== undefined && { tokenizedRows }) }),
   };
-  const reading = DataThread.open({ program, directory, rawParameters, context }, timeouts);
+  const reading = DataThread.open({ program, directory, rawParameters, length: training, context }, timeouts);
   reading.catch(() => {}); // the caller awaits it later
   return reading;
 }

@@ -1,0 +1,67 @@
+import { sortedHashes, splitHashBits } from '../content-split.ts';
+import type { RowHashes } from './corpus-index.ts';
+
+type Source = Omit<RowHashes, 'rowHashes'>;
+
+/**
+ * Returns the hashes by which the rows of each source are split. A row has its own split hash, with two exceptions:
+ *
+ * - Chats that differ only in their system messages get hashes that cover these messages. Their input is probably
+ *   there, and all rows with one answer would otherwise be held out together.
+ * - Pairs with one prompt get the hash of one of them, so that no trained prompt is validated. It is not the hash of the
+ *   prompt, because a lone pair must keep the hash of its chat, which an earlier stage has held out too.
+ */
+export function groupedHashes(sources: readonly Source[]): Float64Array[] {
+  const grouped = sources.map(({ splitHashes }) => {
+    const hashes = new Float64Array(new SharedArrayBuffer(splitHashes.byteLength));
+    hashes.set(splitHashes);
+    return hashes;
+  });
+  const forEachRow = (visit: (source: Source, hashes: Float64Array, row: number) => void) => {
+    for (const [at, hashes] of grouped.entries())
+      for (let row = 0; row < hashes.length; row++) if (!Number.isNaN(hashes[row])) visit(sources[at]!, hashes, row);
+  };
+
+  const hasSystems = sources.some(({ splitHashes, systemHashes }) =>
+    splitHashes.some((hash, row) => !Object.is(hash, systemHashes[row])),
+  );
+  if (hasSystems) {
+    const repeated = repeatedAmong(grouped);
+    const firstSystems = new Map<number, number>();
+    const colliding = new Set<number>();
+    forEachRow(({ systemHashes }, hashes, row) => {
+      const hash = hashes[row]!;
+      if (repeated.has(hash) && !firstSystems.has(hash)) firstSystems.set(hash, systemHashes[row]!);
+      else if (repeated.has(hash) && firstSystems.get(hash) !== systemHashes[row]) colliding.add(hash);
+    });
+    forEachRow(({ systemHashes }, hashes, row) => {
+      if (colliding.has(hashes[row]!)) hashes[row] = systemHashes[row]!;
+    });
+  }
+
+  const sharedPrompts = repeatedAmong(sources.map(({ promptHashes }) => promptHashes));
+  // If all pairs have the same prompt, there is no other prompt to validate on.
+  const isShared = (prompt: number) => Number.isNaN(prompt) || sharedPrompts.has(prompt);
+  const hasOnePrompt = sharedPrompts.size === 1 && sources.every(({ promptHashes }) => promptHashes.every(isShared));
+  if (sharedPrompts.size === 0 || hasOnePrompt) return grouped;
+  const chosen = new Map<number, number>();
+  forEachRow(({ promptHashes }, hashes, row) => {
+    const prompt = promptHashes[row]!;
+    const before = chosen.get(prompt);
+    if (sharedPrompts.has(prompt) && (before === undefined || lotOf(hashes[row]!) < lotOf(before)))
+      chosen.set(prompt, hashes[row]!);
+  });
+  forEachRow(({ promptHashes }, hashes, row) => (hashes[row] = chosen.get(promptHashes[row]!) ?? hashes[row]!));
+  return grouped;
+}
+
+/**
+ * The lower half of a hash's bits, which picks a group's hash whatever the order of the rows. The lowest hash itself
+ * would hold out far more than the requested share.
+ */
+const lotOf = (hash: number) => (hash * 2 ** (splitHashBits / 2)) % 1;
+
+/** Sorts instead of counting in a map, which would take ten times the memory. */
+function repeatedAmong(parts: readonly Float64Array[]): Set<number> {
+  return new Set(sortedHashes(parts).filter((hash, at, all) => hash === all[at - 1]));
+}
