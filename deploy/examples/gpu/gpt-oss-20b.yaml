@@ -23,7 +23,7 @@ spec:
       model: openai/gpt-oss-20b
       data: hf://datasets/HuggingFaceH4/Multilingual-Thinking/data/train-*.parquet
       sequenceLength: 4096
-      packing: true # the default; stating it ends the warning that this small dataset gives few steps
+      packing: true # fills each sample, although this small dataset then gives few steps
       lora: { rank: 16, targetModules: [q_proj, k_proj, v_proj, o_proj] }
     precision: BFloat16
     globalBatchSize: 32

@@ -15,7 +15,6 @@ spec:
       model: microsoft/resnet-50
       data: ../stripes/training
       validationData: ../stripes/validation
-      augment: false
       learningRate: 0.001
     globalBatchSize: 6
     epochs: 2
