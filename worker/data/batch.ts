@@ -2,6 +2,7 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import { asProgramError, ProgramError, textOf } from '../errors/program-error.ts';
 import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
 import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
+import { severalLabelsProblem } from '../graph/loss/one-class.ts';
 import type { Batch, IterableDataset, TfDataset } from '../program/define.ts';
 import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { isTfDataset, tfDataBatches } from './elements.ts';
@@ -47,7 +48,7 @@ function notBatches(part: string, dataset: unknown): ProgramError {
 }
 
 export interface FeedSpec
-  extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing' | 'isProbability'>,
+  extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing' | 'isProbability' | 'oneClass'>,
     Pick<Value, 'shape' | 'dtype'> {
   /** The number of classes, if this tensor holds class indices. */
   classes: number | undefined;
@@ -134,6 +135,8 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';
     return [`${name} has ${outside}, but a sigmoid cross-entropy needs labels from 0 to 1; ${advice}`];
   }
+  const severalLabels = feed.oneClass && severalLabelsProblem(feed.oneClass, data);
+  if (severalLabels !== undefined) return [severalLabels];
   if (classes === undefined) {
     const broken =
       dtype === 'int32' && data instanceof Float32Array ? data.find((x) => !Number.isInteger(x)) : undefined;

@@ -32,6 +32,7 @@ export class DataThread implements DataSource {
   readonly #timeouts: DataTimeouts;
   readonly #opened = Promise.withResolvers<this>();
   readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
+  readonly #firstBatches = Promise.withResolvers<string[]>();
   readonly #queues = new Set<BatchQueue>();
   /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
@@ -62,9 +63,18 @@ export class DataThread implements DataSource {
 
   fingerprint(): Promise<DataFingerprint> {
     this.#thread.postMessage('fingerprint');
+    return this.#answer(this.#fingerprint.promise, 'its first training and validation samples');
+  }
+
+  /** See `ProgramData.digestFirstBatches`. */
+  digestFirstBatches(): Promise<string[]> {
+    this.#thread.postMessage('firstBatches');
+    return this.#answer(this.#firstBatches.promise, 'its first batches');
+  }
+
+  #answer<T>(answer: Promise<T>, what: string): Promise<T> {
     const failed = this.#failed.promise.then((error) => Promise.reject(error));
-    const pending = Promise.race([this.#fingerprint.promise, failed]);
-    return this.#withTimeout(pending, this.#timeouts.openMs, 'its first training and validation samples');
+    return this.#withTimeout(Promise.race([answer, failed]), this.#timeouts.openMs, what);
   }
 
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
@@ -137,6 +147,7 @@ export class DataThread implements DataSource {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
     if (message.kind === 'progress') return this.#onProgress(message.progress);
     if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
+    if (message.kind === 'firstBatches') return this.#firstBatches.resolve(message.digests);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));
       return;

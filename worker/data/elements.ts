@@ -52,7 +52,8 @@ function arrayOf(name: string, value: unknown): BatchData {
     value.dispose();
     return arrayOf(name, numbers);
   }
-  if (value instanceof Float32Array || value instanceof Int32Array) return value;
+  // The shuffle buffer keeps the sample, and the program may refill the array.
+  if (value instanceof Float32Array || value instanceof Int32Array) return value.slice();
   if (value instanceof Float64Array) return Float32Array.from(value);
   if (ArrayBuffer.isView(value)) return Int32Array.from(value as Uint8Array);
   const numbers: unknown[] = Array.isArray(value) ? value.flat(Number.POSITIVE_INFINITY) : [value];

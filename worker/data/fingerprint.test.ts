@@ -83,34 +83,6 @@ describe('the fingerprint of data', () => {
     assert.notDeepEqual(shuffledIds(), shuffledIds());
   });
 
-  it('reports validation data that Math.random makes a copy of the training data, but not a split', async () => {
-    const noise = (numSamples: number) => ({
-      numSamples,
-      x: Float32Array.from({ length: 4 * numSamples }, Math.random),
-    });
-    const indexed = (numSamples: number) => randomSplit(noise(numSamples), [1])[0];
-    const part = (start: number, end: number) => ({ numSamples: end - start, x: shuffledIds().subarray(start, end) });
-    const problemOf = async (...args: Parameters<typeof fingerprintOf>) =>
-      (await fingerprintOf(...args)).randomnessProblem ?? 'none';
-    const data = () => noise(100);
-    assert.match(await problemOf(data, () => noise(20)), /same samples/);
-    assert.match(await problemOf(data, () => [{ x: noise(8).x }]), /same samples/);
-    assert.match(
-      await problemOf(
-        () => indexed(50),
-        () => indexed(50),
-      ),
-      /same samples/,
-    );
-    assert.equal(
-      await problemOf(
-        () => part(0, 80),
-        () => part(80, 100),
-      ),
-      'none',
-    );
-  });
-
   it('is the same for two mounts of a ConfigMap with images', async () => {
     const mount = async (version: string) => {
       const folder = mkdtempSync(`${root}/mount-`);
@@ -123,16 +95,11 @@ describe('the fingerprint of data', () => {
     assert.deepEqual(await mount('..2026_01_01.1'), await mount('..2026_01_01.2'));
   }).timeout(30_000);
 
-  it('is the same on all ranks for a shuffle of tf.data, and reports a split after it', async () => {
+  it('is the same on all ranks for a shuffle of tf.data', async () => {
     const elements = [...shuffledIds()].map((xs) => ({ xs, ys: 0 }));
     const data = ({ tf }: Pick<Parameters<Data>[0], 'tf'>) => tf.data.array(elements).shuffle(100);
     const [first, second] = [await fingerprintOf(data, undefined, 0), await fingerprintOf(data, undefined, 1)];
     assert.deepEqual([first, first.randomnessProblem], [second, undefined]);
-    const split = await fingerprintOf(
-      (context) => data(context).skip(20),
-      (context) => data(context).take(20),
-    );
-    assert.match(split.randomnessProblem!, /randomSplit/);
   }).timeout(30_000);
 
   it('reports generators that split with Math.random, but not one that only augments', async () => {

@@ -1,10 +1,9 @@
-import { generator } from '../engine/random.ts';
 import type { Batch, Dataset, IndexedDataset, IterableDataset, TfDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
-import { gather, isMapStyle, peekSample } from './samples.ts';
+import { isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary, TrainingText } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
@@ -29,10 +28,7 @@ export interface DataFingerprint {
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
   tokenizer: string;
-  /**
-   * A warning message about the program's use of random numbers. It is set if several ranks may get identical batches,
-   * or if validation samples may also appear in the training data.
-   */
+  /** A warning, set if the validation data is a stream that gives other samples each time that it is read. */
   randomnessProblem: string | undefined;
   /** A warning, set if the data is an iterator and the global batch size is not a multiple of the number of ranks. */
   paddingProblem?: string | undefined;
@@ -95,29 +91,6 @@ async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch
   const { value } = await batches.next();
   await batches.return();
   return value ?? undefined;
-}
-
-/** {@link beginAlike} needs at least this many input values, because fewer values may be equal by chance. */
-const minComparedValues = 16;
-
-/** Whether two datasets begin with the same inputs. False if a dataset is unreadable. */
-export async function beginAlike(...datasets: [Dataset, Dataset]): Promise<boolean> {
-  try {
-    const [a = [], b = []] = await Array.fromAsync(datasets, leadingInputs);
-    const length = Math.min(a.length, b.length);
-    return length >= minComparedValues && a.slice(0, length).every((value, at) => value === b[at]);
-  } catch {
-    return false;
-  }
-}
-
-async function leadingInputs(dataset: Dataset): Promise<number[]> {
-  const valuesOf = (batch: Batch | undefined) =>
-    Array.from<number>(ArrayBuffer.isView(batch?.x) ? batch.x : (Object.values(batch?.x ?? {})[0] ?? []));
-  if (!isMapStyle(dataset)) return valuesOf(await firstBatchOf(dataset));
-  const indices = Array.from({ length: Math.min(dataset.numSamples, probedSamples) }, (_, index) => index);
-  if (!('getItem' in dataset)) return valuesOf(gather(dataset, indices));
-  return (await Array.fromAsync(indices, (index) => dataset.getItem(index, generator(0, index)))).flatMap(valuesOf);
 }
 
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {

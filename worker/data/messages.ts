@@ -28,6 +28,7 @@ export type ToData =
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
+  | { kind: 'firstBatches'; digests: string[] }
   | { kind: 'progress'; progress: DataProgress }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

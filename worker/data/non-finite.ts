@@ -1,10 +1,11 @@
 import { asProgramError } from '../errors/program-error.ts';
 import { dataOf } from '../graph/loss/objective.ts';
-import type { Batch, Dataset } from '../program/define.ts';
-import { batchesOf, type FeedSpec } from './batch.ts';
+import type { Dataset } from '../program/define.ts';
+import type { FeedSpec } from './batch.ts';
 import { originalIndices } from './random-split.ts';
+import { readInOrder } from './read-in-order.ts';
 import { perSample } from './rows.ts';
-import { type DataPart, isMapStyle, peekSample } from './samples.ts';
+import { type DataPart, isMapStyle } from './samples.ts';
 
 /** The time limit for scanning a dataset, which may be remote or endless. Arrays in memory are scanned in full. */
 const maxReadMs = 2000;
@@ -24,7 +25,7 @@ export async function findNonFinite(
   const indices = isMapStyle(dataset) && 'getItem' in dataset ? originalIndices.get(dataset.getItem) : undefined;
   let first = 0;
   try {
-    for await (const batch of inOrder(part, dataset)) {
+    for await (const batch of readInOrder(part, dataset)) {
       for (const spec of specs) {
         const values = batch && dataOf(batch, spec);
         if (!(values instanceof Float32Array)) continue;
@@ -43,10 +44,4 @@ export async function findNonFinite(
     throw asProgramError(part, error);
   }
   return undefined;
-}
-
-async function* inOrder(part: DataPart, dataset: Dataset): AsyncGenerator<Batch | undefined> {
-  if (!isMapStyle(dataset)) return yield* batchesOf(part, dataset);
-  if (!('getItem' in dataset)) return yield dataset;
-  for (let index = 0; index < dataset.numSamples; index++) yield await peekSample(dataset, index);
 }

@@ -8,7 +8,14 @@ import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
 import { isTfDataset } from './elements.ts';
-import { beginAlike, type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
+import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
+import {
+  chooseValidationDraw,
+  NotHeldOutError,
+  rejectReshuffledSplit,
+  usualDraw,
+  type ValidationDraw,
+} from './held-out.ts';
 import { LoaderPool, type PoolOptions, prefetchBatches } from './loader/pool.ts';
 import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
@@ -18,6 +25,7 @@ import {
   type BatchIndices,
   batchesOfSamples,
   checkMapStyle,
+  copyOfBatch,
   datasetSize,
   gather,
   isMapStyle,
@@ -40,12 +48,10 @@ const maxShuffledBytes = 64 << 20;
  */
 const maxExampleSamples = 32;
 
+const minComparedSamples = 16;
+
 const unseededSplit =
   'data or validation.data draws random numbers while it is read, so ranks may validate on different samples, or on training samples; split with randomSplit, or before the first shuffle';
-const repeatedSamples =
-  'data and validation.data begin with the same samples, because Math.random gives both the same numbers; validation then measures training samples, so create one dataset and split it with randomSplit';
-const seededStream =
-  'data calls Math.random, which gives the same numbers on all ranks until data returns; make sure that its batches depend on rank, and derive random numbers from seed';
 const paddedStream =
   'the ranks do not divide training.globalBatchSize, so the last samples that data yields for a step are masked; make sure that its iterator advances by globalBatchSize per step, or return an indexed dataset';
 
@@ -79,6 +85,9 @@ export class ProgramData implements DataSource {
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
   /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
+  /** Undefined until validation.data has been called. */
+  #validationDraw: ValidationDraw | undefined;
+  #firstBatchDigests: Promise<string[]> | undefined;
 
   private constructor(
     program: TrainingProgram,
@@ -131,8 +140,9 @@ export class ProgramData implements DataSource {
     const { value: first, isRandom: isReadRandom } = await withScope(scope, () =>
       withMathRandom(undefined, 'probe', () => batches.next()),
     );
-    const isPartial = first.done !== true && samples < context.batchSize;
-    const example = isPartial ? { ...first.value, isElement: true, samples } : (first.value ?? undefined);
+    // The generator may refill its arrays before training reads this batch, and so may validation.data.
+    const batch = first.done === true ? undefined : copyOfBatch(first.value);
+    const example = batch && samples < context.batchSize ? { ...batch, isElement: true, samples } : batch;
     return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, example, batches);
   }
 
@@ -158,13 +168,9 @@ export class ProgramData implements DataSource {
       if (isMapStyle(dataset)) samples = await probe(() => dataset);
       else if (!isStream) samples = digestBatches([first]);
       const validation = await this.#probeValidation();
-      const { isCallRandom, isReadRandom } = this.#randomness;
+      const { isReadRandom } = this.#randomness;
       const isSplitUnseeded = !isMapStyle(dataset) && isReadRandom && validation?.isCallRandom === true;
-      let randomnessProblem: string | undefined;
-      if (isSplitUnseeded || validation?.isUnseeded) randomnessProblem = unseededSplit;
-      else if (isCallRandom && validation?.isCallRandom && (await this.#beginsLikeValidation()))
-        randomnessProblem = repeatedSamples;
-      else if (isStream && isCallRandom && this.#context.worldSize > 1) randomnessProblem = seededStream;
+      const randomnessProblem = isSplitUnseeded || validation?.isUnseeded ? unseededSplit : undefined;
       const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = this.#context;
       const isPadded = globalBatchSize < worldSize * batchSize;
       return {
@@ -204,12 +210,27 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Whether training and validation data start with equal inputs, as if both were generated from the same seed. */
-  async #beginsLikeValidation(): Promise<boolean> {
-    const first = this.#opened?.first ?? this.example;
-    const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];
-    const validation = await this.#openValidation().catch(() => undefined);
-    return training !== undefined && validation?.value !== undefined && (await beginAlike(training, validation.value));
+  /** Digests enough batches of a generator that two ranks cannot get the same ones by chance. No batch is lost. */
+  digestFirstBatches(): Promise<string[]> {
+    this.#firstBatchDigests ??= withScope(this.#scope, async () => {
+      const isUnread = this.#opened !== undefined;
+      const batches = await this.#from({ ...this.#context, steps: Infinity });
+      const count = Math.max(2, Math.ceil(minComparedSamples / this.#context.batchSize));
+      const read: Batch[] = [];
+      let rest = batches;
+      try {
+        for (let next = await batches.next(); next.done !== true; next = await batches.next())
+          if (read.push(copyOfBatch(next.value)) === count) break;
+      } catch (error) {
+        // Training reports the error, if it has enough steps to reach this batch.
+        rest = failing(error);
+      }
+      const [first, ...others] = read;
+      if (isUnread && first !== undefined) this.#opened = { first, rest: resumed(others, rest) };
+      else await batches.return();
+      return read.map((batch) => digestOf(digestBatches([batch])));
+    });
+    return this.#firstBatchDigests;
   }
 
   async #probeValidation() {
@@ -221,6 +242,10 @@ export class ProgramData implements DataSource {
       isCallRandom ||= isRandom;
       return (dataset = value!);
     };
+    // Training reports data that cannot be read, but a job that would validate on training samples must not start.
+    await open().catch((error: unknown) => {
+      if (error instanceof NotHeldOutError) throw error;
+    });
     const { isRandom, isStable, ...samples } = await probe(open);
     return {
       fingerprint: {
@@ -236,13 +261,36 @@ export class ProgramData implements DataSource {
 
   async #openValidation(): Promise<{ value: Dataset | undefined; isRandom: boolean }> {
     if (this.#validationData !== undefined) return { value: this.#validationData, isRandom: false };
+    let opened = await this.#callValidation(this.#validationDraw?.stream ?? 'data');
+    if (opened.value !== undefined && this.#validationDraw === undefined) {
+      rejectReshuffledSplit(this.#dataset, opened.value);
+      const draw = opened.isRandom ? await this.#chooseValidationDraw(opened.value) : usualDraw;
+      this.#validationDraw = draw;
+      this.#pool.setValidationDraw(draw);
+      const isUsedUp = !canRestart(opened.value) || !draw.isRepeatable || draw.stream !== 'data';
+      if (opened.isRandom && isUsedUp) opened = await this.#callValidation(draw.stream);
+    }
+    if (opened.value !== undefined && canRestart(opened.value)) this.#validationData = opened.value;
+    return opened;
+  }
+
+  #callValidation(stream: ValidationDraw['stream'], scope = this.#scope) {
     const { parameters, seed } = this.#context;
     const call = () => this.#program.validation?.data(withTf({ parameters, seed }));
-    const opened = await withScope(this.#scope, () => withMathRandom(seed, 'data', call));
-    const data = opened.value;
-    if (data !== undefined && (isMapStyle(data) || isTfDataset(data) || Array.isArray(data)))
-      this.#validationData = data;
-    return opened;
+    return withScope(scope, () => withMathRandom(seed, stream, call));
+  }
+
+  #chooseValidationDraw(first: Dataset): Promise<ValidationDraw> {
+    // The further calls must not count corrupt samples again.
+    const { shared, classes, length } = this.#scope;
+    const scope = { ...createScope(Infinity), shared, classes, length };
+    const callAgain = async (stream: ValidationDraw['stream']) => (await this.#callValidation(stream, scope)).value!;
+    const firstBatch = this.#opened?.first ?? this.example;
+    const readable = canRestart(this.#dataset) ? this.#dataset : firstBatch && [firstBatch];
+    // One function for both means validating on the training data.
+    const isSame = (this.#program.data as unknown) === this.#program.validation?.data;
+    const training = this.#randomness.isCallRandom && !isSame ? readable : undefined;
+    return chooseValidationDraw({ first, callAgain, training });
   }
 
   async *training(
@@ -327,7 +375,7 @@ export class ProgramData implements DataSource {
     this.#opened = undefined;
     const { rank, worldSize, startStep } = this.#context;
     if (opened && rank === shard.rank && worldSize === shard.worldSize && startStep === shard.startStep)
-      return resumed(opened.first, opened.rest);
+      return resumed([opened.first], opened.rest);
     await opened?.rest.return();
     const context = { ...this.#context, ...shard };
     return toBatches(
@@ -363,6 +411,8 @@ function skipLimitOf({ maxSkippedSamples: given = 0 }: TrainingProgram, paramete
   throw new ProgramError('badOption', `maxSkippedSamples must return an integer of at least 0, not ${textOf(limit)}`);
 }
 
+const canRestart = (data: Dataset): boolean => isMapStyle(data) || isTfDataset(data) || Array.isArray(data);
+
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;
 
 /** Yields the indices of an example batch: the first `samples` samples that this rank trains on, or cheaper ones. */
@@ -390,7 +440,11 @@ function toBatches(data: Dataset, context: Context): BatchGenerator {
   return batchesOf('data', isMapStyle(data) ? batchesOfSamples(data, context) : data);
 }
 
-async function* resumed(first: Batch, rest: BatchGenerator): BatchGenerator {
-  yield first;
+async function* resumed(read: readonly Batch[], rest: BatchGenerator): BatchGenerator {
+  yield* read;
   yield* rest;
+}
+
+async function* failing(error: unknown): BatchGenerator {
+  yield await Promise.reject(error);
 }

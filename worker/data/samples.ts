@@ -5,6 +5,7 @@ import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { isPixels } from '../program/pixels.ts';
+import { type ItemReader, readerOf } from './item-reader.ts';
 import { SampleError, type SkipBudget } from './sample-error.ts';
 import { dataScope } from './scope.ts';
 
@@ -84,8 +85,9 @@ export async function* batchesOfSamples(
   const { skip } = dataScope();
   for (const { first, indices } of order) {
     if ('getItem' in data) {
+      const options = { reader: readerOf(data), seed: shard.seed, skip, replace: true };
       const load = (index: number, at: number) =>
-        loadSample(data, index, { seed: shard.seed, position: first + at, skip, replace: true });
+        loadSample(data, index, { ...options, position: first + at }, copyOfBatch);
       yield collate((await Promise.all(indices.map(load))) as Batch[]);
     } else yield gather(data, indices);
   }
@@ -118,17 +120,33 @@ export interface SampleSource extends IndexedDataset {
   ) => { start: number; count: number };
 }
 
+interface LoadOptions {
+  reader: ItemReader;
+  seed: number;
+  position: number;
+  skip: SkipBudget['skip'];
+  replace: boolean;
+}
+
 /**
  * Loads one sample with `getItem`. The random generator is seeded by `position`, the sample's place in the training
  * order. Augmentation is therefore independent of threads, ranks and restarts.
  * If the sample is corrupt, calls `skip` and returns undefined. But if `replace` is true, returns another sample, so
  * that later samples keep their positions. The replacement is random but reproducible.
+ * @param consume gets the sample as soon as it is returned, and must copy what it keeps
  */
-export async function loadSample(
+export async function loadSample<T>(
   data: SampleSource,
   index: number,
-  { seed, position, skip, replace }: { seed: number; position: number; skip: SkipBudget['skip']; replace: boolean },
-): Promise<Batch | undefined> {
+  { reader, seed, position, skip, replace }: LoadOptions,
+  consume: (item: Batch) => T,
+): Promise<T | undefined> {
+  const check = (item: Batch) => {
+    if (typeof item?.x !== 'object')
+      throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(item)}`);
+    rejectUnknownKeys('the result of getItem', item);
+    return consume(item);
+  };
   const replacement = (attempt: number) => {
     const epoch = Math.floor(position / data.numSamples);
     const { start = 0, count = data.numSamples } = data.replacementRange?.(index, { seed, epoch, attempt }) ?? {};
@@ -137,11 +155,7 @@ export async function loadSample(
   for (let attempt = 0; attempt <= maxReplacements; attempt++) {
     const chosen = attempt === 0 ? index : replacement(attempt);
     try {
-      const item = await data.getItem(chosen, generator(seed, position, 1));
-      if (typeof item?.x !== 'object')
-        throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(item)}`);
-      rejectUnknownKeys('the result of getItem', item);
-      return item;
+      return await reader.read(() => data.getItem(chosen, generator(seed, position, 1)), check);
     } catch (error) {
       if (!(error instanceof SampleError)) throw error;
       skip(error);
@@ -157,11 +171,23 @@ export async function loadSample(
 /** Reads a sample for inspection. If it is corrupt, returns undefined and leaves it to training to report the error. */
 export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
   try {
-    return await data.getItem(index, generator(0, index));
+    return await readerOf(data).read(() => data.getItem(index, generator(0, index)), copyOfBatch);
   } catch (error) {
     if (error instanceof SampleError) return undefined;
     throw error;
   }
+}
+
+/** Copies the arrays of a batch. Anything else stays as it is, so that the checks of a batch can describe it. */
+export function copyOfBatch(batch: Batch): Batch {
+  const copy = (value: unknown): unknown => {
+    if (isPixels(value)) return Object.assign(new Uint8Array(value), { preprocessing: value.preprocessing });
+    if (value instanceof Float32Array || value instanceof Int32Array) return value.slice();
+    if (Array.isArray(value)) return value.map(copy);
+    if (value?.constructor !== Object) return value;
+    return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, copy(part)]));
+  };
+  return copy({ ...batch }) as Batch;
 }
 
 export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {

@@ -37,7 +37,9 @@ async function serveData(): Promise<void> {
   );
   const { example, samples, isSharded } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples, isSharded });
-  port.on('message', (order: ToData | 'fingerprint') => {
+  port.on('message', (order: ToData | 'fingerprint' | 'firstBatches') => {
+    if (order === 'firstBatches')
+      return void data.digestFirstBatches().then((digests) => post({ kind: 'firstBatches', digests }), failed);
     if (order === 'fingerprint')
       return void data.fingerprint().then((fingerprint) => post({ kind: 'fingerprint', fingerprint }), failed);
     stopRegistering();

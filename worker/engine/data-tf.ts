@@ -2,18 +2,65 @@ import { fileURLToPath } from 'node:url';
 import '@tensorflow/tfjs-backend-cpu';
 import * as core from '@tensorflow/tfjs-core';
 import * as data from '@tensorflow/tfjs-data';
+import { derivedLineage, lineages } from './shuffled-cut.ts';
 import { chainOps } from './tfjs/chained-ops.ts';
 
 chainOps();
 // Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
+type Dataset = data.Dataset<core.TensorContainer>;
+type Method = (this: Dataset, ...args: unknown[]) => Dataset;
+const methods = data.Dataset.prototype as unknown as Record<string, Method>;
+
+for (const name of 'batch concatenate filter map mapAsync prefetch repeat shuffle skip take'.split(' ')) {
+  const derive = methods[name]!;
+  methods[name] = function (...args) {
+    const derived = derive.apply(this, args);
+    lineages.set(derived, derivedLineage(lineages.get(this) ?? {}, name, args));
+    return derived;
+  };
+}
+
 // By default, `shuffle` is seeded from the clock, so each rank would shuffle differently. Take the seed from
 // Math.random instead, which Hayate seeds identically on all ranks.
-const shuffle = Reflect.get(data.Dataset.prototype, 'shuffle');
-data.Dataset.prototype.shuffle = function (bufferSize, seed, reshuffleEachIteration) {
-  return shuffle.call(this, bufferSize, seed || String(Math.random()), reshuffleEachIteration);
+const shuffle = methods['shuffle']!;
+methods['shuffle'] = function (bufferSize, givenSeed, reshuffleEachIteration) {
+  const shuffleAnew = shuffle.bind(this, bufferSize, givenSeed || String(Math.random()), reshuffleEachIteration);
+  if (reshuffleEachIteration !== false) return shuffleAnew();
+  // TensorFlow.js gives each iteration another order even so. Only the first iteration of a new dataset repeats.
+  return Object.assign(shuffleAnew(), { iterator: () => shuffleAnew().iterator() });
 };
+
+/** Copies the arrays of an element. `shuffle` and `batch` keep elements, and the program may refill its arrays. */
+function copyOfElement(element: unknown, copyTensor = (tensor: core.Tensor) => tensor): unknown {
+  const copy = (part: unknown) => copyOfElement(part, copyTensor);
+  if (element instanceof core.Tensor) return copyTensor(element);
+  if (ArrayBuffer.isView(element)) return Uint8Array.prototype.slice.call(element);
+  if (Array.isArray(element)) return element.map(copy);
+  if (element?.constructor !== Object) return element;
+  return Object.fromEntries(Object.entries(element).map(([name, part]) => [name, copy(part)]));
+}
+
+const map = methods['map']!;
+methods['map'] = function (transform) {
+  return map.call(this, (element: unknown) => copyOfElement((transform as (element: unknown) => unknown)(element)));
+};
+
+const generator: typeof data.generator = <T extends core.TensorContainer>(
+  open: Parameters<typeof data.generator<T>>[0],
+) =>
+  data.generator(async function* () {
+    const elements = await open();
+    for (let next = await elements.next(); next.done !== true; next = await elements.next()) {
+      // On the CPU, a tensor shares the array that it was made from.
+      const copy = copyOfElement(next.value, (tensor) =>
+        core.tensor(tensor.dataSync().slice(), tensor.shape, tensor.dtype),
+      );
+      core.dispose(next.value);
+      yield copy as T;
+    }
+  });
 
 /** Wraps `tf.data.csv`, which does not decode escapes such as `%20` in file URLs. */
 const csv: typeof data.csv = (source, settings) => {
@@ -25,5 +72,5 @@ const csv: typeof data.csv = (source, settings) => {
 };
 
 /** The `tf` passed to a program's `data` function: CPU ops and `tf.data`. */
-export const dataTf: DataTf = { ...core, data: { ...data, csv } };
+export const dataTf: DataTf = { ...core, data: { ...data, csv, generator } };
 export type DataTf = typeof core & { readonly data: typeof data };

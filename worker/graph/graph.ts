@@ -97,6 +97,13 @@ export interface RandomInput {
   repeats?: number;
 }
 
+export interface OneClassCheck {
+  metric: string;
+  classes: number;
+  /** Whether a row may be all zeros, because the model's mask may hide it. */
+  allowsEmptyRows: boolean;
+}
+
 /** A tensor supplied by each batch: a model input, labels or sample weights. */
 export interface Feed {
   part: 'x' | 'y' | 'sampleWeight';
@@ -114,6 +121,8 @@ export interface Feed {
    * has no mask and no sample weights.
    */
   isProbability?: true;
+  /** Set if a metric is right only while each row of this target sums to 1. */
+  oneClass?: OneClassCheck;
   /**
    * Set if the tensor holds indices into embedding tables, such as token ids. The value is the number of rows in the
    * smallest of those tables.

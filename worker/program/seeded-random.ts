@@ -12,8 +12,11 @@ const storage = new AsyncLocalStorage<{ random: () => number }>();
 const original = Math.random;
 const dispatch = () => (storage.getStore()?.random ?? original)();
 
-/** The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically. */
-const streams = { module: -1, data: -2, probe: -3, secondProbe: -4 };
+/**
+ * The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically. See
+ * data/held-out.ts for the exception.
+ */
+const streams = { module: -1, data: -2, probe: -3, secondProbe: -4, validation: -5 };
 
 /**
  * Runs `body` with a seeded Math.random. If `seed` is undefined, Math.random stays unseeded.

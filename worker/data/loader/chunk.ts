@@ -1,5 +1,6 @@
 import type { IndexedDataset } from '../../program/define.ts';
 import { type FeedSpec, feedsOf } from '../batch.ts';
+import { readerOf } from '../item-reader.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, specsForBatchSize } from '../rows.ts';
 import type { SkippedSample } from '../sample-error.ts';
@@ -27,17 +28,23 @@ export async function loadChunk(
 ): Promise<PreparedBatch> {
   const replace = part === 'data';
   const source = dataset instanceof ShardedDataset ? dataset.preloaded(indices, raw) : dataset;
-  const items = await Promise.all(
-    indices.map((index, at) => loadSample(source, index, { seed, position: positions[at]!, skip, replace })),
-  );
   const single = specsForBatchSize(specs, 1);
   const feeds = emptyFeeds(specs, indices.length);
-  let samples = 0;
-  for (const [at, item] of items.entries()) {
-    if (item === undefined) continue;
-    const row = feedsOf(single, item, `sample ${indices[at]} of ${part}`);
-    for (const [feed, data] of row.entries()) feeds[feed]?.set(data, samples * data.length);
-    samples += 1;
+  const options = { reader: readerOf(dataset), seed, skip, replace };
+  const load = (index: number, at: number) =>
+    loadSample(source, index, { ...options, position: positions[at]! }, (item) => {
+      const row = feedsOf(single, item, `sample ${index} of ${part}`);
+      for (const [feed, data] of row.entries()) feeds[feed]?.set(data, at * data.length);
+      return at;
+    });
+  const loaded = (await Promise.all(indices.map(load))).filter((at) => at !== undefined);
+  // Close the gaps that omitted samples have left.
+  for (const [place, at] of loaded.entries()) {
+    if (place === at) continue;
+    for (const feed of feeds) {
+      const size = feed.length / indices.length;
+      feed.copyWithin(place * size, at * size, (at + 1) * size);
+    }
   }
-  return firstSamples({ samples: indices.length, feeds }, samples);
+  return firstSamples({ samples: indices.length, feeds }, loaded.length);
 }

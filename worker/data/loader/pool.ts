@@ -3,6 +3,7 @@ import { getHeapStatistics } from 'node:v8';
 import { textOf } from '../../errors/program-error.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { IndexedDataset } from '../../program/define.ts';
+import type { ValidationDraw } from '../held-out.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';
@@ -42,6 +43,7 @@ export class LoaderPool {
   /** Undefined if no threads may be started. */
   #options: PoolOptions | undefined;
   #threads: LoaderThread[] = [];
+  #validationStream: ValidationDraw['stream'] = 'data';
   #interval = this.#newInterval();
   #dispatched: Promise<Dispatch> = Promise.resolve({});
   #responded = Promise.withResolvers<void>();
@@ -50,6 +52,13 @@ export class LoaderPool {
     this.#scope = scope;
     this.#options = options;
     this.cores = Math.max(options?.limits.cores ?? 1, options?.limits.threads ?? 1);
+  }
+
+  /** Call it before the first validation. */
+  setValidationDraw({ stream, isRepeatable }: ValidationDraw): void {
+    this.#validationStream = stream;
+    // Another thread would call `validation.data` once, and so get another order than this thread has.
+    if (!isRepeatable) this.#stopThreads();
   }
 
   async load(dataset: IndexedDataset, chunk: Chunk): Promise<PreparedBatch> {
@@ -140,7 +149,9 @@ export class LoaderPool {
     thread.parts.set(part, 'opening');
     const shared = new Map<string, unknown>();
     for (const [key, value] of this.#scope.shared) shared.set(key, await value);
-    const { error } = await thread.call({ kind: 'open', part, numSamples, shared, classes: this.#scope.classes });
+    const stream = part === 'data' ? 'data' : this.#validationStream;
+    const { classes } = this.#scope;
+    const { error } = await thread.call({ kind: 'open', part, numSamples, stream, shared, classes });
     if (error === undefined) thread.parts.set(part, 'open');
     else this.#disable(error);
   }
@@ -152,15 +163,20 @@ export class LoaderPool {
    */
   #disable(reason: string): void {
     if (this.#options === undefined) return;
-    this.#options = undefined;
     this.#scope.warn(`data is loaded on a single thread, because a loader thread failed: ${reason}`);
+    this.#stopThreads();
+  }
+
+  #stopThreads(): void {
+    this.#options = undefined;
     for (const thread of this.#threads.splice(0)) void thread.worker.terminate();
   }
 }
 
 /** A request to a loader thread. A dataset must be opened with `open` before its first chunk is loaded. */
 export type LoaderRequest =
-  | ({ kind: 'open'; part: DataPart; numSamples: number } & Pick<DataScope, 'shared' | 'classes'>)
+  | ({ kind: 'open'; part: DataPart; numSamples: number } & Pick<ValidationDraw, 'stream'> &
+      Pick<DataScope, 'shared' | 'classes'>)
   | { kind: 'load'; chunk: Chunk };
 
 export interface LoaderResponse {

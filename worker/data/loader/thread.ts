@@ -3,7 +3,7 @@ import { workerData } from 'node:worker_threads';
 import { textOf } from '../../errors/program-error.ts';
 import { serveCalls } from '../../io/thread-calls.ts';
 import { writeOutputDirectly } from '../../io/thread-output.ts';
-import type { IndexedDataset } from '../../program/define.ts';
+import type { Dataset, IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { withMathRandom } from '../../program/seeded-random.ts';
@@ -20,6 +20,7 @@ const { program: source, directory, rawParameters, context } = workerData as Ope
 const program = await loadProgram(source, directory, context.seed);
 const parameters = parseParameters(program, rawParameters);
 const datasets = new Map<DataPart, IndexedDataset>();
+let training: Promise<Dataset | undefined> | undefined;
 
 async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   if (request.kind === 'load') {
@@ -27,14 +28,17 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
     const skip = ({ file, position, message }: SkippedSample) => void skipped.push({ file, position, message });
     return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
-  const { part, numSamples, shared, classes } = request;
+  const { part, numSamples, stream, shared, classes } = request;
   // Opening the dataset may skip bad samples. Do not report those samples here, because the main data thread has opened
   // the same dataset and has already reported them.
-  const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
-    withMathRandom(context.seed, 'data', () =>
-      (part === 'data' ? program : program.validation)?.data(dataContextOf({ ...context, parameters })),
-    ),
-  );
+  const call = async (owner: typeof program | typeof program.validation, numbers: typeof stream) => {
+    const open = () => owner?.data(dataContextOf({ ...context, parameters }));
+    const scope = { ...createScope(Infinity), shared, classes };
+    return (await withScope(scope, () => withMathRandom(context.seed, numbers, open))).value;
+  };
+  // As on the main data thread, `data` runs first, because `validation.data` may use what it has computed.
+  training ??= call(program, 'data');
+  const dataset = await training.then((opened) => (part === 'data' ? opened : call(program.validation, stream)));
   if (dataset?.numSamples !== numSamples)
     return { error: `${part} returned ${numSamples} samples first, and then ${dataset?.numSamples}` };
   datasets.set(part, dataset as IndexedDataset);

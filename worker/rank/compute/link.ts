@@ -19,7 +19,7 @@ export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
 type Response = Extract<
   FromCompute,
-  { kind: 'pretrained' | 'built' | 'connected' | 'initialized' | 'done' | 'finished' }
+  { kind: 'pretrained' | 'built' | 'connected' | 'initialized' | 'firstBatches' | 'done' | 'finished' }
 >;
 
 const noticeKinds = ['progress', 'phase', 'dataOpened', 'reserved', 'warning'] as const;
@@ -102,6 +102,10 @@ export class ComputeLink {
   /** Copies base model weights to the device. The state passed to {@link train} must not contain these weights. */
   async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
     await this.#request({ kind: 'uploadBase', state: { tensors } }, 'done');
+  }
+
+  async digestFirstBatches(): Promise<string[]> {
+    return (await this.#request({ kind: 'digestFirstBatches' }, 'firstBatches')).digests;
   }
 
   /** Pins the memory that checkpoints are copied to. Call before {@link train}. */

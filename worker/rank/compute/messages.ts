@@ -37,6 +37,8 @@ export type ToCompute =
   /** The response to `readBase` and to `uploadBase` is `done`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
+  /** Digest the first batches of the program's generator. The response is `firstBatches`. */
+  | { kind: 'digestFirstBatches' }
   /** Pin the host memory of `state`, if this rank takes checkpoints. The response is `done`. */
   | { kind: 'pin'; state: TrainingState }
   /**
@@ -103,6 +105,7 @@ export type FromCompute =
   /** The response to a message that has no result. Such messages must not overlap. */
   | { kind: 'done' }
   | Initialized
+  | { kind: 'firstBatches'; digests: string[] }
   /** Sent before the first step of a job with several ranks. See CollectiveMeter. */
   | { kind: 'collectives'; submissions: Uint32Array }
   | TrainingEvent

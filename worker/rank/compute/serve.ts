@@ -109,6 +109,7 @@ class Compute {
   readonly #stateLock = new StateLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   #base: BaseWeights | undefined;
+  #data: Promise<DataThread> | undefined;
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
@@ -152,6 +153,8 @@ class Compute {
       case 'uploadBase':
         this.#base!.upload(message.state.tensors);
         return this.#post({ kind: 'done' });
+      case 'digestFirstBatches':
+        return this.#post({ kind: 'firstBatches', digests: await (await this.#data!).digestFirstBatches() });
       case 'pin':
         this.#pin(message.state);
         return this.#post({ kind: 'done' });
@@ -185,6 +188,7 @@ class Compute {
     const scheduled = withValidationSchedule(defined, parameters);
     const loaded = onlyEvaluates(config) ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
+    this.#data = reading;
     // The data thread computes the data's fingerprint while this thread traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.then(() => this.#post({ kind: 'dataOpened' })).catch(() => {});

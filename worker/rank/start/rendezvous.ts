@@ -32,6 +32,7 @@ import { type LoadedWeights, loadWeights } from '../weights/load.ts';
 import { describePlan, ownCheckpoint, resumedFrom } from '../weights/plan.ts';
 import type { PretrainedFiles } from '../weights/pretrained-files.ts';
 import type { Backend } from './backend.ts';
+import { requireDistinctBatches } from './distinct-batches.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -87,6 +88,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   if (!readsBaseInEachPod(build, broadcast !== undefined, config)) pretrained.downloads.cancelInOtherPods();
 
   const ranks = await meetRanks(attempt, parts);
+  await requireDistinctBatches(attempt, group, build.identity.aspects['firstBatch'] ?? '');
   const connection = await connect(attempt, parts, ranks);
 
   telemetry.enter('loading');
