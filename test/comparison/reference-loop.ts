@@ -1,5 +1,6 @@
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { weightOrigins } from '../../worker/graph/model.ts';
+import { layerTree } from '../../worker/engine/tfjs/layers/layer-tree.ts';
+import { weightOrigins } from '../../worker/graph/named-weights.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { referenceOptimizer, type Updated } from './reference-optimizer.ts';
 import { allSteps, type Outcome } from './train.ts';
@@ -19,7 +20,7 @@ export interface LossAndGradients {
 }
 
 export function modelWeights(model: LayersModel): ModelWeights {
-  const origins = weightOrigins(model);
+  const origins = weightOrigins(layerTree(model));
   const layerWeights = model.weights as unknown as { val: Variable; constraint: Updated['constraint'] }[];
   const named = layerWeights.map(({ val, constraint }) => {
     const { name = '', trainable = false } = origins.get(val.dataId) ?? {};

@@ -5,6 +5,7 @@ import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
 import type { BatchData } from '../../worker/program/define.ts';
 import { programOf, validationDataOf } from './program.ts';
 import { scores } from './reference.ts';
+import { applyStockLayers } from './stock-layers.ts';
 import type { TestCase } from './test-case.ts';
 
 /** Two scores closer than this may be ordered differently in float32. */
@@ -20,7 +21,7 @@ export function referenceMetrics(testCase: TestCase, model: LayersModel): Record
   const batches = validationDataOf(testCase);
   const together = (part: 'x' | 'y') => batches.flatMap((batch) => Array.from(batch[part] as BatchData));
   const x = tf.tensor(together('x'), [batchSize + 1, ...input], indicesBelow === undefined ? 'float32' : 'int32');
-  const outputs = withOutputMasks(model.apply(x, { training: false }) as Tensor);
+  const outputs = withOutputMasks(applyStockLayers(model, x, false));
   const [predictions, mask] = [outputs.predictions[0] as Tensor, outputs.masks[0]];
   const isOfClasses = loss === 'sparseSoftmaxCrossEntropy';
   const labels = together('y');

@@ -1,9 +1,9 @@
 import type { CompiledTraining } from '../../worker/compile/build.ts';
 import { override } from '../../worker/engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { patchNormalizations } from '../../worker/graph/gradients/normalization.ts';
-import { regularized } from '../../worker/graph/loss/loss.ts';
+import { layerTree } from '../../worker/engine/tfjs/layers/layer-tree.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
+import { regularized } from '../../worker/graph/loss/penalties.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { sampleInto } from '../../worker/graph/random-input.ts';
 import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
@@ -21,6 +21,7 @@ import {
   tapeGradients,
 } from './reference-loop.ts';
 import { referenceMetrics } from './reference-metrics.ts';
+import { applyStockLayers } from './stock-layers.ts';
 import { finalActivation, secondOf, type TestCase } from './test-case.ts';
 import type { Outcome } from './train.ts';
 
@@ -44,7 +45,6 @@ export async function trainReference(
 ): Promise<Outcome> {
   const { batchSize, seed } = testCase;
   const model = await buildModel({ program: programOf(testCase), parameters: {}, batchSize, seed });
-  patchNormalizations(model);
   const reference = { testCase, model, ...modelWeights(model), randomInputs };
   try {
     const gradientsAt = (step: number) =>
@@ -101,7 +101,7 @@ function lossOf({ testCase, model, randomInputs }: Reference, step: number, batc
   const loss = stockLossOf({ program: programOf(testCase), batchSize: testCase.batchSize }, model, batch);
   const each = [testCase, secondOf(testCase) ?? []].flat();
   return regularized(
-    model,
+    layerTree(model),
     loss.fn(
       each.map((one, at) => scores(one, predictions[at] as Tensor)),
       masks,
@@ -111,7 +111,7 @@ function lossOf({ testCase, model, randomInputs }: Reference, step: number, batc
 
 function predict({ input, batchSize, indicesBelow }: TestCase, model: LayersModel, { x }: Batch, training: boolean) {
   const dtype = indicesBelow === undefined ? 'float32' : 'int32';
-  return model.apply(tf.tensor(x, [batchSize, ...input], dtype), { training }) as Tensor | Tensor[];
+  return applyStockLayers(model, tf.tensor(x, [batchSize, ...input], dtype), training);
 }
 
 /** Converts probabilities back to logits if the model ends with the activation that matches its cross-entropy loss. */

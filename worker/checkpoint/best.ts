@@ -4,15 +4,18 @@ import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
 import type { Content, Storage } from '../io/storage/storage.ts';
 import { failedTo } from '../io/storage/storage-error.ts';
 import { modifiedMs, openFile, withFile } from './file.ts';
-import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
+import { headBytes, type Layout, prefixBytes, withFrozenDigests } from './format.ts';
+import { frozenName } from './frozen.ts';
 import {
   attemptDirectory,
   bestName,
   type JobLocation,
+  jobDirectory,
   keptBestName,
   listAttempts,
   throwIfFenced,
 } from './job-directory.ts';
+import { isOfFormat1 } from './migration.ts';
 import { removeOrphans } from './shard-files.ts';
 import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
@@ -109,7 +112,23 @@ export async function copyBest(
   });
   for (const [name, shard] of shards)
     await storage.write(joinLocation(directory, name), contentOf(reported(shard))).catch(failureIn(directory));
+  if (layout.ok && isOfFormat1(layout.value)) await copyFrozen(file, layout.value, options);
   await writeBest(contentOf(reported(index)), options);
+}
+
+/** A best model of format 1 needs its own frozen weights, because this job may name or split them differently. */
+async function copyFrozen(best: string, { frozen }: Layout, options: Omit<WriteOptions, 'keep'>): Promise<void> {
+  const { storage } = options;
+  const directory = jobDirectory(options);
+  const name = frozenName(frozen);
+  const source = joinLocation(best, '../..', name);
+  if (frozen.length === 0 || source === joinLocation(directory, name)) return;
+  const layout = await withFile(source, storage, readLayout);
+  if (!layout.ok) return;
+  for (const each of [...(layout.value.shards ?? []).map((shard) => shard.name), name]) {
+    const copy = (file: ReadableFile) => storage.write(joinLocation(directory, each), contentOf(file));
+    await withFile(joinLocation(source, '..', each), storage, copy).catch(failureIn(directory));
+  }
 }
 
 const failureIn = (directory: string) => failedTo('write the best model', directory);
@@ -129,7 +148,8 @@ export async function relinkBest(
   if (file === undefined) return;
   await withFile(file, storage, async (source) => {
     const layout = await readLayout(source);
-    if (!layout.ok || layout.value.frozen.every(({ name, sha256 }) => digests.get(name) === sha256)) return;
+    if (!layout.ok || isOfFormat1(layout.value)) return;
+    if (layout.value.frozen.every(({ name, sha256 }) => digests.get(name) === sha256)) return;
     const old = await readBytes(source, 0, headBytes(await readBytes(source, 0, prefixBytes)));
     const content = contentOf(source, old.length, withFrozenDigests(old, layout.value, digests));
     await storage.write(file, content).catch(failureIn(path.dirname(file)));

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
 import { textOf } from '../errors/program-error.ts';
-import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
+import { type ModelMetadata, type SavedModel, type TensorSpec, weightNaming } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 import { earlyStopping } from '../program/validation/early-stopping.ts';
@@ -28,7 +28,9 @@ const headerPrefix = '{"__metadata__":{"sha256":"';
  * must then convert the earlier versions, and test/saved-files needs files of the new one. No version may change how
  * `sha256` is placed or computed, because that digest tells a checkpoint of another version from a corrupt file.
  */
-export const formatVersion = '1';
+export const formatVersion = '2';
+/** Format 1 lacks only the key `model.weightNaming`. A job that resumes from it may need migration.ts. */
+const readableVersions: readonly unknown[] = ['1', formatVersion];
 const lengthBytes = 8;
 const digestEnd = lengthBytes + headerPrefix.length + 64;
 /** Bytes needed to identify a checkpoint and read its header length. */
@@ -65,6 +67,7 @@ const metadataSchema = z.strictObject({
     .strictObject({
       topology: z.record(z.string(), z.unknown()),
       weights: z.array(z.strictObject({ name, layersName: name })).max(100_000),
+      weightNaming: z.literal(weightNaming).optional(),
       metadata: z.custom<ModelMetadata>((value) => typeof value === 'object' && value !== null).optional(),
       pretrained: z.custom<PretrainedInfo>((value) => typeof value === 'object' && value !== null).optional(),
     })
@@ -150,11 +153,16 @@ export function encodeCheckpoint(
       sha256: digests[tensors.length + at] ?? '',
     })),
     referenced: referenced.map(({ name, shape }) => ({ name, shape: [...shape] })),
-    ...(model && { model: { ...model, weights: [...model.weights] } }),
+    ...(model && { model: storedModel(model) }),
     ...(history && { history: roundHistory(history) }),
   };
   const header = checkpointHeader(replicated(tensors), info);
   return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
+}
+
+function storedModel(saved: SavedModel): Metadata['model'] {
+  const { loading: _, ...model } = saved;
+  return { ...model, weights: [...model.weights] };
 }
 
 /** Returns a copy of a checkpoint header in which the digests of the frozen weights are replaced by `digests`. */
@@ -218,9 +226,9 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> | OtherFormat {
   // The digest proves that the header is as it was written. So whatever fails from here on is no damage.
   try {
     const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as Header;
-    if (metadata.formatVersion !== formatVersion) {
+    if (!readableVersions.includes(metadata.formatVersion)) {
       const found = textOf(metadata.formatVersion);
-      return otherFormat(`the checkpoint has format version ${found}, but this Hayate reads only '${formatVersion}'`);
+      return otherFormat(`the checkpoint has format version ${found}, but this Hayate reads up to '${formatVersion}'`);
     }
     const info = metadataSchema.parse(parse(metadata.hayate));
     if (info.referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');

@@ -28,7 +28,7 @@ export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referenc
  * Returns the name of the file that holds the frozen weights. The name contains a hash of the weights, so that an old
  * attempt that is still running cannot overwrite the file with different weights.
  */
-function frozenName(frozen: Layout['frozen']): string {
+export function frozenName(frozen: Layout['frozen']): string {
   const text = JSON.stringify(frozen.map(({ name, shape, sha256 }) => [name, shape, sha256]));
   return `frozen-${createHash('sha256').update(text).digest('hex').slice(0, 16)}.safetensors`;
 }

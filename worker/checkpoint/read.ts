@@ -4,8 +4,9 @@ import { StorageError } from '../io/storage/storage-error.ts';
 import { digestShards, digestTensors } from './digest.ts';
 import { withFile } from './file.ts';
 import type { Layout } from './format.ts';
-import { loadFrozen, namesOf, splitFrozen } from './frozen.ts';
+import { loadFrozen, namesOf, openFrozen, splitFrozen } from './frozen.ts';
 import { type CheckpointFile, type JobLocation, listCheckpoints } from './job-directory.ts';
+import type { Migration } from './migration.ts';
 import type { Peers } from './pieces.ts';
 import { entryDigests } from './shard-files.ts';
 import { replicated, sharded } from './shards.ts';
@@ -58,6 +59,32 @@ export async function loadCheckpointPart(
     if (!layout.ok) return layout;
     if (part === 'frozen') return await loadFrozen(path, layout.value, targets, files, peers);
     return await loadTensors(openTensors({ ...file, path }, layout.value, files), targets, peers);
+  });
+  return typeof problem === 'object' ? problem.reason : problem;
+}
+
+/** Like {@link loadCheckpointPart}, for a checkpoint whose tensors have other names or are in the other part. */
+export async function loadMigratedPart(
+  { path, migration }: { path: string; migration: Migration },
+  part: 'frozen' | 'tensors',
+  state: StateLayout<StateTensor>,
+  files: FileAccess,
+  peers?: Peers,
+): Promise<string | undefined> {
+  const problem = await withFile(path, files, async (file) => {
+    const layout = await readLayout(file);
+    if (!layout.ok) return layout;
+    const frozen = await openFrozen(path, layout.value, files);
+    if (!frozen.ok) return frozen;
+    const stored = [...openTensors({ ...file, path }, layout.value, files), ...frozen.value];
+    const byName = new Map(stored.map((tensor) => [tensor.name, tensor]));
+    const targets = (state[part] ?? []).filter(({ name }) => migration[name]);
+    // Rename the sources and not the targets, because ranks send each other pieces under the names of their state.
+    const renamed = Object.entries(migration).flatMap(([name, former]) => {
+      const tensor = byName.get(former);
+      return tensor === undefined ? [] : [{ ...tensor, name }];
+    });
+    return await loadTensors(renamed, targets, peers);
   });
   return typeof problem === 'object' ? problem.reason : problem;
 }

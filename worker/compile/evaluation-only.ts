@@ -1,5 +1,5 @@
+import { layerTree } from '../engine/tfjs/layers/layer-tree.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
-import { leafLayers } from '../graph/layers.ts';
 import type { TrainingProgram } from '../program/define.ts';
 
 /**
@@ -17,9 +17,8 @@ export function forEvaluation(program: TrainingProgram): TrainingProgram {
     ...program,
     async model(...parameters) {
       const model = await program.model(...parameters);
-      const trainable = new Set(model.trainableWeights);
-      const trained = leafLayers(model).filter(({ weights }) => weights.some((weight) => trainable.has(weight)));
-      for (const layer of trained.slice(0, -1)) layer.trainable = false;
+      const trained = layerTree(model).members.filter(({ weights }) => weights.some(({ isTrainable }) => isTrainable));
+      for (const { layer } of trained.slice(0, -1)) layer.trainable = false;
       return model;
     },
     optimizer: () => ({ kind: 'sgd', learningRate: 1 }),

@@ -1,51 +1,50 @@
-import { type CaptureBackend, captureBackend } from '../engine/capture/capture-backend.ts';
-import { override } from '../engine/override.ts';
-import { generator } from '../engine/random.ts';
+import type { CaptureBackend } from '../engine/capture/capture-backend.ts';
 import type { DType } from '../engine/tensor.ts';
-import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import { type Tensor, tf } from '../engine/tf.ts';
 import { withDecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
-import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
-import { asGraphError, GraphError } from '../errors/graph-error.ts';
+import { GraphError } from '../errors/graph-error.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
 import { paddingObstacle, sampleDependence } from './batch-dependence.ts';
+import { hasCustomCode } from './custom-layers.ts';
 import { CacheRecorder, type DecodingGraph, type DecodingShape, resizeToChunks, supportsCache } from './decoding.ts';
-import { type DescribedModel, describeModel } from './describe-model.ts';
+import type { DescribedModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
+import { checkExport } from './export-check.ts';
 import { fuse } from './fuse.ts';
-import { attentionKernel, unfusedAttentionNotes } from './gradients/attention.ts';
-import { differentiate, type TapeNode, zeroGradients } from './gradients/differentiate.ts';
-import { einsum } from './gradients/einsum.ts';
-import { useGeluGradient } from './gradients/gelu.ts';
+import { unfusedAttentionNotes } from './gradients/attention.ts';
+import { differentiate, zeroGradients } from './gradients/differentiate.ts';
 import { indexing } from './gradients/indexing.ts';
-import { patchNormalizations, useFasterNormalizations } from './gradients/normalization.ts';
 import { ops3d } from './gradients/ops-3d.ts';
-import { decompose, fixCustomGrad } from './gradients/rule.ts';
-import { workarounds } from './gradients/workarounds.ts';
-import type { Constant, Feed, Graph, Node, Value, ValueId, Variable } from './graph.ts';
-import { addLayerNameToErrors, rejectUntrackedWeights, type Weight, weightsOf } from './layers.ts';
+import { decompose } from './gradients/rule.ts';
+import {
+  type Constant,
+  dependentsOf,
+  type Feed,
+  type Graph,
+  type Node,
+  type Value,
+  type ValueId,
+  type Variable,
+} from './graph.ts';
+import { rejectUntrackedWeights, type Weight } from './layers.ts';
 import { meanStatistics } from './loss/builtin-metrics.ts';
 import { finalActivation, scoresOf } from './loss/logits.ts';
-import { fusedLoss, lossTerms, regularized } from './loss/loss.ts';
-import { withOutputMasks } from './loss/masks.ts';
-import { normalizeLoss } from './loss/mean.ts';
+import { fusedLoss, lossTerms } from './loss/loss.ts';
+import { type Mean, normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import { type CustomLossCall, customLossObstacle, Padding, paddingStartsOf } from './loss/padding.ts';
+import { regularized } from './loss/penalties.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
-import {
-  buildModel,
-  type CaptureRequest,
-  checkQuantization,
-  exampleFor,
-  ofOneMicroBatch,
-  outputsOf,
-  weightOrigins,
-} from './model.ts';
+import { type CaptureRequest, exampleFor, ofOneMicroBatch, outputsOf } from './model.ts';
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
+import { rejectChangingCalls, traceCall } from './second-call.ts';
+import { applyModel, forward, type Session, withSession } from './session.ts';
+import { guardRandomness } from './trace-guards.ts';
 
 export interface CapturedTraining {
   graph: Graph;
@@ -87,26 +86,27 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
   const request = ofOneMicroBatch(ofStep as CaptureRequest<unknown>);
   const { batchSize, onlyEvaluates = false } = request;
   const paddingStarts = paddingStartsOf(ofStep);
-  const captured = await capture(request, (session) => {
-    const { recording, model, backend } = session;
+  const captured = await withSession(request, async (session) => {
+    const { recording, tree, backend } = session;
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
     const padding = paddingStarts.length > 0 ? new Padding(recording, batchSize, paddingStarts) : undefined;
     const customLosses: CustomLossCall[] = [];
     const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
-      const { predictions, masks, objective, routings } = predict(session, request, feeds, !onlyEvaluates);
+      const { objective, routings, ...predicted } = predict(session, request, feeds, !onlyEvaluates);
+      const { predictions, masks, addedLosses } = predicted.call.result;
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
       const onCustomLoss = (call: CustomLossCall) => customLosses.push(call);
-      const terms = [
-        ...lossTerms(objective, fed, { scores, masks, padding, onCustomLoss }, fusedLoss),
-        ...loadBalancingTerms(routings, { objective, fed, batchSize }, padding),
-      ];
+      const computeLoss = () => lossTerms(objective, fed, { scores, masks, padding, onCustomLoss }, fusedLoss);
+      const lossCall = traceCall(session, computeLoss, (means) => means.flatMap(tensorsOfMean));
+      const terms = [...lossCall.result, ...loadBalancingTerms(routings, { objective, fed, batchSize }, padding)];
       const normalized = normalizeLoss(recording, terms, inputs());
       rejectUntrackedWeights(recording);
-      const loss = regularized(model, normalized.loss);
-      return { ...normalized, objective, loss, isSingleMean: terms.length === 1 && loss === normalized.loss };
+      const loss = regularized(tree, normalized.loss, addedLosses);
+      const isSingleMean = terms.length === 1 && loss === normalized.loss;
+      return { ...normalized, ...predicted, objective, loss, lossCall, isSingleMean };
     });
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
@@ -115,6 +115,7 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
     // the backward pass too, since a custom gradient may use such ops.
     const gradients = backend.record(recording, () => {
       if (onlyEvaluates) return zeroGradients(recording, sources);
+      using _random = guardRandomness(recording, session.nextSeed);
       using _kernels = decompose({ ...ops3d, ...indexing });
       return differentiate(recording, run.tape, loss, sources);
     });
@@ -130,15 +131,33 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
-    const described = session.describe(variables);
-    const [lossObstacle] = customLosses.flatMap((call) => customLossObstacle(backend, call) ?? []);
-    const splitObstacle = sampleDependence(graph, batchSize, lossObstacle);
+    const { call, lossCall, modelInputs } = run.result;
+    const firstLossCalls = [...customLosses];
+    rejectChangingCalls(session, {
+      ...(hasCustomCode(tree) && { model: call }),
+      ...(customLosses.length > 0 && { loss: lossCall }),
+    });
+    const { model, frozen } = session.describe(variables);
+    const described = { model: await checkExport(session, model, modelInputs), frozen };
+    const [lossObstacle] = firstLossCalls.flatMap((each) => customLossObstacle(backend, each) ?? []);
+    const addedObstacle = addedLossObstacle(recording, call.result.addedLosses, feeds);
+    const splitObstacle = sampleDependence(graph, batchSize, lossObstacle ?? addedObstacle);
     return { graph, initial, described, objective, countGraph, isSingleMean, splitObstacle, notes };
   });
   if (paddingStarts.length === 0) return captured;
   const obstacle = captured.splitObstacle ?? paddingObstacle(captured.graph, batchSize);
   if (obstacle !== undefined) throw unevenBatchError(obstacle, ofStep);
   return captured;
+}
+
+const tensorsOfMean = (mean: Mean) => (mean instanceof tf.Tensor ? [mean] : [mean.sum, mean.count]);
+
+/** A layer has reduced its term over all samples, so padding cannot be masked out of it any more. */
+function addedLossObstacle(recording: Recording, addedLosses: readonly Tensor[], feeds: Feeds): string | undefined {
+  if (addedLosses.length === 0) return undefined;
+  const fromBatch = dependentsOf(recording.nodes, feeds.list);
+  const isOfBatch = addedLosses.some((term) => fromBatch.has(recording.valueOf(term)));
+  return isOfBatch ? 'a layer adds a term of the whole batch to the loss' : undefined;
 }
 
 function unevenBatchError<P>(obstacle: string, { microBatchSize }: CaptureRequest<P>): ConfigurationError {
@@ -163,14 +182,15 @@ export interface EvaluationGraph {
 export async function captureEvaluation<P>(
   request: CaptureRequest<P> & Pick<Graph, 'variables'>,
 ): Promise<EvaluationGraph> {
-  return capture(request, (session) => {
-    const { recording, model } = session;
+  return withSession(request, (session) => {
+    const { recording, tree } = session;
     const feeds = inputFeeds(session, request);
     const { result } = forward(session, () => {
-      const { predictions, masks, objective, routings } = predict(session, request, feeds, false);
+      const { call, objective, routings } = predict(session, request, feeds, false);
+      const { predictions, masks } = call.result;
       const scores = scoresOf(recording, predictions, objective);
       const fed = feedTargets(session, objective, feeds);
-      const outputs = outputsOf(model, predictions).map(({ name }, output) => ({
+      const outputs = outputsOf(tree.model, predictions).map(({ name }, output) => ({
         name,
         prediction: predictions[output] as Tensor,
         y: yOf(objective, fed, output, name),
@@ -201,10 +221,11 @@ export async function captureDecoding<P>(
   request: CaptureRequest<P> & Pick<Graph, 'variables'>,
   shape: DecodingShape,
 ): Promise<DecodingGraph | undefined> {
-  return capture(request, (session) => {
-    const { recording, model } = session;
-    if (!supportsCache(model)) return undefined;
-    resizeToChunks(model, shape.chunkLength);
+  return withSession(request, (session) => {
+    const { recording, tree } = session;
+    const { model } = tree;
+    if (!supportsCache(tree)) return undefined;
+    resizeToChunks(tree, shape.chunkLength);
     const cache = new CacheRecorder(recording, shape, model.inputs[0]!.dtype === 'int32' ? 'int32' : 'float32');
     const { result } = forward(session, () => {
       const logits = withDecodingCache(cache, () => model.apply(cache.tokens, { training: false }) as Tensor);
@@ -225,54 +246,13 @@ function usedVariables(recording: Recording, trained: readonly Variable[]): Vari
   });
 }
 
-interface Session {
-  model: LayersModel;
-  recording: Recording;
-  backend: CaptureBackend;
-  /** The weights by checkpoint name. If a reference model has a weight of the same name, both weights are listed. */
-  weights: ReadonlyMap<string | undefined, readonly Weight[]>;
-  seed: number;
-  describe: ReturnType<typeof describeModel>;
-  attention: FusedAttention | undefined;
-  unfusedLayers: ReadonlySet<string>;
-}
-
-async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session) => T): Promise<T> {
-  const backend = await captureBackend();
-  tf.engine().startScope('capture');
-  try {
-    const model = await buildModel(request);
-    useFasterNormalizations(model);
-    useGeluGradient(model);
-    patchNormalizations(model);
-    addLayerNameToErrors(model);
-    const origins = weightOrigins(model);
-    checkQuantization(origins, request.fusedAttention === true);
-    const describe = describeModel(model, origins, request);
-    const weights = Map.groupBy(weightsOf(model), ({ val }) => origins.get(val.dataId)?.name);
-    const recording = new Recording(backend, origins);
-    const unfusedLayers = new Set<string>();
-    const attention = request.fusedAttention ? attentionKernel(unfusedLayers) : undefined;
-    try {
-      return body({ model, recording, backend, weights, seed: request.seed, describe, attention, unfusedLayers });
-    } finally {
-      model.dispose();
-    }
-  } catch (error) {
-    const isSymbolic = error instanceof Error && error.message.endsWith("got 'SymbolicTensor'");
-    const advice = '; create layers with the tf passed to model, and call ops such as tf.relu inside a custom layer';
-    throw asGraphError('model', error, isSymbolic ? advice : '');
-  } finally {
-    tf.engine().endScope();
-  }
-}
-
 interface Feeds {
   list: Feed[];
   tensors: Tensor[];
 }
 
-function inputFeeds<P>({ model, recording }: Session, { batchSize, example }: CaptureRequest<P>): Feeds {
+function inputFeeds<P>({ tree, recording }: Session, { batchSize, example }: CaptureRequest<P>): Feeds {
+  const { model } = tree;
   const tensors = model.inputs.map((input) => {
     const shape = [batchSize, ...input.shape.slice(1)] as number[];
     return recording.feed(shape, (input.dtype ?? 'float32') as DType);
@@ -294,51 +274,17 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
   });
 }
 
-const decompositions = { ...ops3d, ...indexing, ...workarounds, Einsum: einsum };
-
-/** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
-function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
-  const { backend, recording, seed } = session;
-  const engine = tf.engine() as unknown as TapeEngine;
-  const source = generator(seed, 1);
-  const random = () => {
-    recording.pendingSeed = source();
-    return recording.pendingSeed;
-  };
-  using _random = override(Math, { random });
-  // Raise the limit, so that stack traces reach past the frames of TensorFlow.js to the user's code.
-  using _traces = override(Error, { stackTraceLimit: 100 });
-  using _gradients = fixCustomGrad();
-  using _kernels = decompose(decompositions);
-  engine.startTape();
-  try {
-    return { result: backend.record(recording, body), tape: engine.state.activeTape };
-  } finally {
-    engine.endTape();
-    engine.state.activeTape = null as never;
-  }
-}
-
-interface TapeEngine {
-  startTape(): void;
-  endTape(): void;
-  state: { activeTape: TapeNode[] };
-}
-
 /** Applies the model, then sets `recording.isLoss`, so that later ops count as part of the loss or the metrics. */
 function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, list }: Feeds, training: boolean) {
-  const { model, attention, recording } = session;
-  const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
-  const apply = () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training });
-  const { result, routings } = recordRouting(recording, model, () => withFusedAttention(attention, apply));
-  const outputs = withOutputMasks(result as Tensor | Tensor[]);
+  const { tree, recording } = session;
+  const modelInputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
+  const apply = () => applyModel(session, modelInputs, training);
+  const traced = () => traceCall(session, apply, ({ predictions, addedLosses }) => [...predictions, ...addedLosses]);
+  const { result: call, routings } = recordRouting(recording, tree, traced);
   recording.isLoss = true;
-  const objective = objectiveOf(
-    request.program.loss,
-    outputsOf(model, outputs.predictions),
-    exampleFor(request, model),
-  );
-  return { ...outputs, objective, routings };
+  const outputs = outputsOf(tree.model, call.result.predictions);
+  const objective = objectiveOf(request.program.loss, outputs, exampleFor(request, tree.model));
+  return { call, modelInputs, objective, routings };
 }
 
 /** Lists the weights that training changes, through a gradient or through an assignment such as a moving average. */

@@ -1,7 +1,7 @@
-import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import { type Tensor, tf } from '../engine/tf.ts';
 import type { DecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
+import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
 import type { Feed, Graph, ValueId } from './graph.ts';
-import { leafLayers } from './layers.ts';
 import type { Recording } from './recording.ts';
 
 export interface DecodingShape {
@@ -41,10 +41,10 @@ const cachingLayers = new Set([
 ]);
 
 /** Whether decoding with a KV cache gives the same logits as a full forward pass. False if a layer is user-defined. */
-export function supportsCache(model: LayersModel): boolean {
+export function supportsCache({ model, members }: LayerTree): boolean {
   const [input, ...others] = model.inputs;
   if (others.length > 0 || input?.shape.length !== 2 || model.outputs.length > 1) return false;
-  return leafLayers(model).every((layer) => {
+  return members.every(({ layer }) => {
     const { causal, maskZero, targetShape, axis, cropping } = layer.getConfig();
     switch (layer.getClassName()) {
       case 'MultiHeadAttention':
@@ -68,8 +68,8 @@ export function supportsCache(model: LayersModel): boolean {
  * Changes a model's Reshape layers to accept `chunkLength` tokens at a time. The model must first be built for the full
  * sequence length, because the rotary frequencies of LongRoPE depend on that length.
  */
-export function resizeToChunks(model: LayersModel, chunkLength: number): void {
-  for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
+export function resizeToChunks({ members }: LayerTree, chunkLength: number): void {
+  for (const { layer } of members.filter((each) => each.layer.getClassName() === 'Reshape'))
     Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });
 }
 

@@ -1,20 +1,25 @@
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
 import { nf4Shape } from '../engine/nf4.ts';
-import type { LayersModel } from '../engine/tf.ts';
+import { hasDefaultGates } from '../engine/tfjs/checked-layers.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
+import type { LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { initialWeightsSource, withNewWeights } from '../program/pretrained.ts';
+import { isCustom } from './custom-layers.ts';
 import type { Variable } from './graph.ts';
-import { leafLayers, weightsOf } from './layers.ts';
+import { asWeight } from './layers.ts';
+import { formerNames } from './named-weights.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
-import type { SavedModel, StateTensor } from './saved-model.ts';
-import { deduplicateLayerNames } from './weight-names.ts';
+import { type LoadingRules, type SavedModel, type StateTensor, weightNaming } from './saved-model.ts';
+import { deduplicateLayerNames, matchesPattern, uniqueName } from './weight-names.ts';
 
 export interface DescribedModel {
   model: SavedModel;
   frozen: StateTensor[];
 }
+
+type OriginOf = (weight: PlacedWeight['variable']) => WeightOrigin;
 
 /**
  * Reads the model's topology and initial weights. Call it before the model runs, because running can change the
@@ -22,54 +27,65 @@ export interface DescribedModel {
  * frozen unless the weight is in its `variables` argument.
  */
 export function describeModel<P>(
-  model: LayersModel,
+  tree: LayerTree,
   origins: ReadonlyMap<object, WeightOrigin>,
   { program, parameters }: { program: TrainingProgram<P>; parameters: P },
 ): (variables: readonly Variable[]) => DescribedModel {
   using _quiet = muteTfjsWarnings();
-  const topology = model.toJSON(undefined, false) as Record<string, unknown>;
-  const layersNames = uniqueWeightNames(model, topology);
-  const all = weightsOf(model).flatMap((weight) => {
-    const { name, isQuantized } = origins.get(weight.val.dataId) ?? {};
-    if (name === undefined) return [];
-    const { shape } = weight.val;
-    const data = weight.val.dataSync() as Float32Array;
-    return [
-      {
-        name,
-        layersName: layersNames.get(weight) ?? weight.originalName,
-        ...(isQuantized ? { shape: nf4Shape(shape), data: quantizedWeight(data, shape) } : { shape, data }),
-      },
-    ];
+  const originOf: OriginOf = (weight) => origins.get(asWeight(weight).val.dataId) as WeightOrigin;
+  const topology = tree.model.toJSON(undefined, false) as Record<string, unknown>;
+  const layersNames = uniqueWeightNames(tree, topology);
+  const weights = tree.weights.map(({ variable }, at) => ({
+    name: originOf(variable).name,
+    layersName: layersNames[at] as string,
+  }));
+  // Checkpoints list the frozen weights in the order of `model.weights`, as far as it has them.
+  const tensors = [...tree.model.weights, ...tree.weights.map(({ variable }) => variable)];
+  const initial = [...new Set(tensors)].map((weight): [string, StateTensor] => {
+    const { name, isQuantized } = originOf(weight);
+    const { val } = asWeight(weight);
+    const data = val.dataSync() as Float32Array;
+    if (!isQuantized) return [name, { name, shape: val.shape, data }];
+    return [name, { name, shape: nf4Shape(val.shape), data: quantizedWeight(data, val.shape) }];
   });
-  let pretrained = pretrainedParts(model).info;
+  let pretrained = pretrainedParts(tree).info;
   if (pretrained && initialWeightsSource(program, parameters, { pretrained }) !== pretrained.source?.name)
     pretrained = withNewWeights(pretrained);
-  const distinct = [...new Map(all.map((weight) => [weight.name, weight])).values()];
+  const loading = loadingRules(tree, originOf, program.randomWeights ?? []);
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));
     return {
-      model: {
-        topology,
-        weights: all.map(({ name, layersName }) => ({ name, layersName })),
-        ...(pretrained && { pretrained }),
-      },
-      frozen: distinct.filter(({ name }) => !changed.has(name)).map(({ name, shape, data }) => ({ name, shape, data })),
+      model: { topology, weights, weightNaming, loading, ...(pretrained && { pretrained }) },
+      frozen: [...new Map(initial).values()].filter(({ name }) => !changed.has(name)),
     };
   };
 }
 
-/** Makes the layer names in `topology` unique and returns the resulting weight names. */
-function uniqueWeightNames(model: LayersModel, topology: object): Map<unknown, string> {
-  const layers = leafLayers(model);
-  return new Map(
-    deduplicateLayerNames(topology).flatMap((name, at) => {
-      const { name: given = '', weights = [] } = layers[at] ?? {};
-      return weights.map((weight): [unknown, string] => {
-        const { originalName } = weight;
-        const isOwn = originalName.startsWith(`${given}/`);
-        return [weight, isOwn ? name + originalName.slice(given.length) : originalName];
-      });
-    }),
-  );
+/** Makes the layer names in `topology` unique, and returns the resulting name of each weight of the tree. */
+function uniqueWeightNames({ members }: LayerTree, topology: object): string[] {
+  const layerNames = deduplicateLayerNames(topology);
+  const taken = new Set<string>();
+  members.forEach(({ layer, weights }, at) => {
+    for (const { variable } of weights) {
+      const { originalName } = variable;
+      const isOwn = originalName.startsWith(`${layer.name}/`);
+      taken.add(uniqueName(isOwn ? layerNames[at] + originalName.slice(layer.name.length) : originalName, taken));
+    }
+  });
+  return [...taken];
+}
+
+function loadingRules(tree: LayerTree, originOf: OriginOf, randomWeights: readonly string[]): LoadingRules {
+  const nameOf = ({ variable }: PlacedWeight) => originOf(variable).name;
+  const former = formerNames(tree);
+  const isOwnState = ({ layer, isTrainable, isFrozen }: PlacedWeight) => isCustom(layer) && !isTrainable && !isFrozen;
+  const changed = tree.weights.filter((weight) => former.get(weight.variable) !== nameOf(weight) || isOwnState(weight));
+  const fixed = tree.weights.filter((weight) => !originOf(weight.variable).trainable && !isOwnState(weight));
+  // A bidirectional layer runs copies of the layer that the program has made.
+  const defaulted = tree.nodes.filter(({ layer }) => hasDefaultGates((layer as { layer?: object }).layer ?? layer));
+  return {
+    formerNames: Object.fromEntries(changed.map((weight) => [nameOf(weight), former.get(weight.variable) ?? ''])),
+    required: fixed.map(nameOf).filter((name) => !randomWeights.some((pattern) => matchesPattern(pattern, name))),
+    withDefaultGates: defaulted.flatMap(({ weights }) => weights.map(nameOf)),
+  };
 }

@@ -36,11 +36,13 @@ const trainedOf = async (onBuild: (outer: Dense, inner: Dense) => void) => {
 };
 
 describe('a layer nested in a custom layer', () => {
-  it('is rejected with advice if the model does not track its weights', async () => {
-    await assert.rejects(
-      trainedOf(() => undefined),
-      /does not track the weights \S+kernel, \S+bias, .*write.* this\.trainableWeights = inner\.trainableWeights/,
-    );
+  it('is trained even if the outer layer does not list its weights', async () => {
+    assert.deepEqual(await trainedOf(() => undefined), [
+      'dense1/kernel',
+      'dense1/bias',
+      'block1/kernel',
+      'block1/bias',
+    ]);
   });
 
   it('is trained if the outer layer exposes its weights, and is frozen if it is not trainable', async () => {

@@ -1,5 +1,9 @@
+import { override } from '../engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.ts';
-import { GraphError, missingOp } from '../errors/graph-error.ts';
+import type { LayerNode, LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import { wiredOptions } from '../engine/tfjs/layers/run-model.ts';
+import { GraphError } from '../errors/graph-error.ts';
+import { isCustom } from './custom-layers.ts';
 import type { Recording } from './recording.ts';
 
 const alternatives: Readonly<Record<string, string>> = {
@@ -9,23 +13,45 @@ const alternatives: Readonly<Record<string, string>> = {
     'TensorFlow.js infers the wrong output shape; resize images in data, or use upSampling2d or a pooling layer',
 };
 
-const advice: Readonly<Record<string, string>> = {
-  Softmax: 'write softmax({ axis: -1 }) for the last axis',
-  SeparableConv2D: "write dataFormat: 'channelsLast', or useBias: false",
-};
-
 /** Throws a {@link GraphError} that lists all unsupported layers of the model, with alternatives. */
-export function rejectUnsupportedLayers(model: LayersModel): void {
-  const problems = leafLayers(model).flatMap((layer) => {
-    const why = alternatives[layer.getClassName()];
-    return why === undefined ? [] : [`${layer.name} cannot be trained: ${why}`];
-  });
+export function rejectUnsupportedLayers({ nodes }: LayerTree): void {
+  const problems = nodes.flatMap((node) => problemOf(node) ?? []);
   if (problems.length > 0) throw new GraphError('unsupported', problems.join('; '));
+}
+
+function problemOf({ layer, path, children }: LayerNode): string | undefined {
+  const alternative = alternatives[layer.getClassName()];
+  if (alternative !== undefined) return `${path} cannot be trained: ${alternative}`;
+  if (layer.inboundNodes.some(({ outputShapes }) => outputShapes.flat(2).includes(0)))
+    return `${path} has an empty output; make its window smaller, or pad with 'same'`;
+  if (layer.stateful && !children.some((child) => child.layer.stateful))
+    return `${path} is stateful, but state is not carried between batches; remove stateful: true`;
+  const wired = layer.inboundNodes.flatMap((node) => Object.entries(wiredOptions(node)));
+  const [option] = wired.find(([, value]) => [value].flat().some((each) => each instanceof tf.SymbolicTensor)) ?? [];
+  if (option !== undefined)
+    return `${path} gets another layer's output as its option ${option}; make that an input of a custom layer`;
+  if (isCustom(layer) && !Object.hasOwn(layer.constructor, 'className')) return missingClassName(layer);
+  return undefined;
+}
+
+function missingClassName({ constructor: { name } }: object): string {
+  return `the class ${name} cannot be saved without a name of its own; add static className = '${name}'`;
+}
+
+/** Until the result is disposed, a custom layer without `className` gets advice. TensorFlow.js would crash on it. */
+export function requireClassNames(): Disposable {
+  return override(tf.layers.Layer.prototype, {
+    getClassName(this: Layer) {
+      const { className } = this.constructor as { className?: string };
+      if (className === undefined) throw new GraphError('unsupported', missingClassName(this));
+      return className;
+    },
+  });
 }
 
 /**
  * Throws {@link GraphError} if the program uses trainable weights that the model does not track, because they would
- * never be updated. Examples are a bare `tf.variable`, and the weights of a layer nested in a custom layer.
+ * never be updated. Examples are a bare `tf.variable`, and the weights of a layer that only a closure holds.
  */
 export function rejectUntrackedWeights(recording: Recording): void {
   const { state } = tf.engine() as unknown as { state: { registeredVariables: Record<string, Variable> } };
@@ -43,40 +69,8 @@ export function rejectUntrackedWeights(recording: Recording): void {
   }
   throw new GraphError(
     'unsupported',
-    `the model does not track the weights ${named.join(', ')}, so they would not be trained; build the inner layer in the outer layer's build, and write this.trainableWeights = inner.trainableWeights. To freeze them, write inner.trainable = false`,
+    `the model does not track the weights ${named.join(', ')}, so they would not be trained; keep their layer in a public field of a custom layer, as in this.inner = inner. To freeze them, write inner.trainable = false`,
   );
-}
-
-/** Prefixes errors thrown inside a layer with the layer's name. */
-export function addLayerNameToErrors(model: LayersModel): void {
-  for (const layer of leafLayers(model)) {
-    const call = layer.call.bind(layer);
-    layer.call = (inputs, options) => {
-      try {
-        return requireSync(call(inputs, options));
-      } catch (thrown) {
-        const error = missingOp(thrown) ?? thrown;
-        if (!(error instanceof Error) || error.message.startsWith('the layer ')) throw error;
-        const what = advice[layer.getClassName()];
-        const message = `the layer ${layer.name}: ${error.message}${what === undefined ? '' : `; ${what}`}`;
-        throw new GraphError(error instanceof GraphError ? error.code : 'modelFailed', message, { cause: error });
-      }
-    };
-  }
-}
-
-/** Throws {@link GraphError} if a layer returned a promise. */
-function requireSync<T>(returned: T): T {
-  if (!(returned instanceof Promise)) return returned;
-  returned.catch(() => undefined); // it may reject later, because capture has no tensor data
-  throw new GraphError('dataDependent', 'call returns a promise; compute with tf ops only, without async and await');
-}
-
-export function leafLayers(model: LayersModel): Layer[] {
-  return model.layers.flatMap((layer) => {
-    const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers;
-    return Array.isArray(inner) && inner.length > 0 ? leafLayers(layer as unknown as LayersModel) : [layer];
-  });
 }
 
 export type Layer = LayersModel['layers'][number];
@@ -89,4 +83,4 @@ export interface Weight {
   constraint: { apply: (weight: Tensor) => Tensor } | null;
 }
 
-export const weightsOf = (layer: Layer) => layer.weights as unknown as Weight[];
+export const asWeight = (variable: Layer['weights'][number]) => variable as unknown as Weight;

@@ -4,16 +4,14 @@ import { generator } from '../engine/random.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
 import { type LargeWeights, withLargeWeights } from '../engine/tfjs/large-weights.ts';
+import { type LayerTree, layerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import { avoidLoadedNames } from '../engine/tfjs/loaded-names.ts';
 import { GraphError } from '../errors/graph-error.ts';
 import { textOf } from '../errors/program-error.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
-import { quantizedShapes } from '../program/pretrained.ts';
 import { type Example, resizeExample } from './example.ts';
-import { leafLayers, rejectUnsupportedLayers, weightsOf } from './layers.ts';
+import { rejectUnsupportedLayers, requireClassNames } from './layers.ts';
 import type { Output } from './loss/objective.ts';
-import type { WeightOrigin } from './recording.ts';
-import { pretrainedParts } from './reference-model.ts';
-import { prefixesOf, referenceName, uniqueName } from './weight-names.ts';
 
 export interface CaptureRequest<P> {
   program: TrainingProgram<P>;
@@ -46,14 +44,21 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
  * Builds the program's model. If a layer has no seed, its seed is derived from `seed`. Throws {@link GraphError} if the
  * model cannot be trained.
  */
-export async function buildModel<P>({
+export async function buildModel<P>(request: CaptureRequest<P>): Promise<LayersModel> {
+  return (await buildLayers(request)).model;
+}
+
+/** Like {@link buildModel}, but returns the tree of the model's layers. */
+export async function buildLayers<P>({
   program,
   parameters,
   seed,
   largeWeights = 'sampled',
-}: CaptureRequest<P>): Promise<LayersModel> {
+}: CaptureRequest<P>): Promise<LayerTree> {
   using _random = override(Math, { random: generator(seed) });
   using _quiet = muteTfjsWarnings();
+  using _classes = requireClassNames();
+  using _names = avoidLoadedNames(tf);
   const model = await withLargeWeights(largeWeights, async () => program.model(tf, parameters));
   if (!(model instanceof tf.LayersModel)) throw notAModel(model);
   if (model.layers.length === 0)
@@ -64,22 +69,9 @@ export async function buildModel<P>({
       'the model has an input of unknown size; give every axis except the batch axis a fixed size',
     );
   }
-  rejectUnsupportedLayers(model);
-  const empty = model.layers.find((layer) => layer.inboundNodes.some((node) => node.outputShapes.flat(2).includes(0)));
-  if (empty !== undefined) {
-    throw new GraphError(
-      'unsupported',
-      `${empty.name} has an empty output; make its window smaller, or pad with 'same'`,
-    );
-  }
-  const stateful = leafLayers(model).find((layer) => layer.stateful);
-  if (stateful !== undefined) {
-    throw new GraphError(
-      'unsupported',
-      `${stateful.name} is stateful, but state is not carried between batches; remove stateful: true`,
-    );
-  }
-  return model;
+  const tree = layerTree(model);
+  rejectUnsupportedLayers(tree);
+  return tree;
 }
 
 function notAModel(returned: unknown): GraphError {
@@ -108,45 +100,6 @@ function notAModel(returned: unknown): GraphError {
 
 export function outputsOf(model: LayersModel, predictions: readonly { shape: readonly number[] }[]): Output[] {
   return predictions.map(({ shape }, index) => ({ name: model.outputNames[index] ?? `output${index}`, shape }));
-}
-
-/** Maps each weight's current `dataId` to its name and layer. */
-export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
-  const origins = new Map<object, WeightOrigin>();
-  const taken = new Set<string>();
-  const trainable = new Set<unknown>(model.trainableWeights);
-  const leaves = leafLayers(model);
-  const prefixes = prefixesOf(leaves.map((layer) => ({ name: layer.name, className: layer.getClassName() })));
-  const { info, referenceLayers, shared } = pretrainedParts(model);
-  const quantized = quantizedShapes(info);
-  leaves.forEach((layer, owner) => {
-    const prefix = prefixes[owner];
-    for (const weight of weightsOf(layer)) {
-      const given = `${prefix}/${weight.originalName.split('/').at(-1)}`;
-      const name = shared.has(given)
-        ? given
-        : uniqueName(referenceLayers.has(layer) ? referenceName(given) : given, taken);
-      taken.add(name);
-      origins.set(weight.val.dataId, {
-        name,
-        owner,
-        trainable: trainable.has(weight),
-        isQuantized: quantized.has(name),
-      });
-    }
-  });
-  return origins;
-}
-
-/** Throws {@link GraphError} if a quantized weight is trained, or the engine cannot dequantize it. */
-export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, isCompiled: boolean): void {
-  const quantized = [...origins.values()].filter(({ isQuantized }) => isQuantized);
-  if (quantized.some(({ trainable }) => trainable))
-    throw new GraphError('unsupported', 'quantized weights cannot be trained; add lora, or remove quantization');
-  if (quantized.length > 0 && !isCompiled) {
-    const advice = 'run `hayate install cpu` or `hayate install gpu` (Linux x64), or remove quantization';
-    throw new GraphError('needsXla', `quantization needs the XLA engine; ${advice}`);
-  }
 }
 
 /** Returns a copy of `request` with another batch size, and without micro-batches. The example batch is not resized. */

@@ -1,6 +1,6 @@
-import type { LayersModel } from '../engine/tf.ts';
+import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
 import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
-import { type Layer, leafLayers } from './layers.ts';
+import type { Layer } from './layers.ts';
 import { referenceName } from './weight-names.ts';
 
 /** The Hugging Face models inside a model: a trained model and, optionally, a frozen reference model as in DPO. */
@@ -13,10 +13,13 @@ export interface PretrainedParts {
 }
 
 /** Finds the trained model and its frozen reference model. Throws for any other combination of Hugging Face models. */
-export function pretrainedParts(model: LayersModel): PretrainedParts {
-  const trainable = new Set(model.trainableWeights);
+export function pretrainedParts({ members, weights: all }: LayerTree): PretrainedParts {
+  const trainable = new Set(all.filter(({ isTrainable }) => isTrainable).map(({ variable }) => variable));
   const isTrained = (layer: Layer) => layer.weights.some((weight) => trainable.has(weight));
-  const layersOf = Map.groupBy(leafLayers(model), (layer) => pretrainedLayers.get(layer));
+  const layersOf = Map.groupBy(
+    members.map(({ layer }) => layer),
+    (layer) => pretrainedLayers.get(layer),
+  );
   const infos = [...layersOf.keys()].filter((info) => info !== undefined);
   if (infos.length < 2) return { info: infos[0], referenceLayers: new Set(), shared: new Set() };
 

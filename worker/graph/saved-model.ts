@@ -26,12 +26,31 @@ export interface HostTensor extends TensorSpec {
   data: Floats;
 }
 
+/** The version of the rule that names weights. Files of format 1 do not state it. See `formerNames`. */
+export const weightNaming = 2;
+
+/** What the program's model asks of the files that its weights are read from. All entries are names of weights. */
+export interface LoadingRules {
+  /**
+   * The weights that a checkpoint of format 1 may store differently, each with its name there. The name is empty if
+   * such a checkpoint lacks the weight.
+   */
+  formerNames: Readonly<Record<string, string>>;
+  /** The weights that `initialWeights` must have if they are frozen, because training cannot make up for them. */
+  required: readonly string[];
+  /** The weights of the recurrent layers that use `hardSigmoid` only because it is the default. */
+  withDefaultGates: readonly string[];
+}
+
 /** A model in the TensorFlow.js Layers format. */
 export interface SavedModel {
   /** The `modelTopology` for tf.loadLayersModel. */
   topology: Readonly<Record<string, unknown>>;
   /** All weights in layer order, with their checkpoint names and their tf.layers names. */
   weights: readonly { name: string; layersName: string }[];
+  weightNaming?: typeof weightNaming | undefined;
+  /** Only the model of a running program has this. No file stores it. */
+  loading?: LoadingRules | undefined;
   metadata?: ModelMetadata | undefined;
   pretrained?: PretrainedInfo | undefined;
 }

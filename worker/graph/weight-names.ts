@@ -29,22 +29,53 @@ export function uniqueName(name: string, taken: { has: (name: string) => boolean
   return candidate;
 }
 
+/** Whether a weight's name matches a pattern of the program, in which `*` stands for any text. */
+export function matchesPattern(pattern: string, name: string): boolean {
+  const literals = pattern.split('*').map((part) => RegExp.escape(part));
+  return new RegExp(`^${literals.join('.*')}$`).test(name);
+}
+
 /** Translates the weight names of a model.json, given in file order, to Hayate's names. */
 export function canonicalWeightNames(topology: unknown, names: readonly string[]): string[] {
+  return placeWeights(topology, names).map(({ name }) => name);
+}
+
+export interface PlacedName {
+  name: string;
+  /** Whether the weight is of a model inside a wrapper. Its name then does not depend on the file's order. */
+  isWrapped: boolean;
+  /** Whether the weight is of a recurrent layer whose gates use the sigmoid. */
+  hasSigmoidGates: boolean;
+}
+
+/** Finds the layer of each weight of a model.json. The weights of a wrapped model belong to the wrapper. */
+export function placeWeights(topology: unknown, names: readonly string[]): PlacedName[] {
   const layers = layersIn(topology);
   const prefixes = prefixesOf(layers);
-  const prefixOf = new Map(layers.map(({ name }, at) => [name, prefixes[at]]));
-  const taken = new Set<string>();
-  for (const name of names) {
+  const inner = layers.flatMap(({ wrapped }, owner) =>
+    wrapped.map((layer, position) => ({ ...layer, owner, position: position + 1 })),
+  );
+  const unique = [...Map.groupBy(inner, ({ name }) => name).values()].filter(({ length }) => length === 1).flat();
+  const outer = layers.map((layer, owner) => ({ ...layer, owner, position: 0 }));
+  const places = new Map([...unique, ...outer].map((place) => [place.name, place]));
+  const found = names.map((name, at) => {
     const parts = name.split('/');
     // Find the layer's name within the weight's path, by trying every run of consecutive path components. The position
     // varies: a layer name may contain slashes, a layer may append scopes, and Keras 3 prepends the model name.
     const layer = parts
       .flatMap((_, first) => parts.slice(first).map((_part, left) => parts.slice(first, -1 - left).join('/')))
-      .find((part) => prefixOf.has(part));
-    taken.add(uniqueName(layer === undefined ? name : `${prefixOf.get(layer)}/${parts.at(-1)}`, taken));
+      .find((part) => places.has(part));
+    const { owner, position = 0, hasSigmoidGates = false } = (layer !== undefined && places.get(layer)) || {};
+    return { at, position, hasSigmoidGates, given: owner === undefined ? name : `${prefixes[owner]}/${parts.at(-1)}` };
+  });
+  const taken = new Set<string>();
+  const placed: PlacedName[] = [];
+  for (const { at, position, hasSigmoidGates, given } of found.sort((a, b) => a.position - b.position)) {
+    const name = uniqueName(given, taken);
+    taken.add(name);
+    placed[at] = { name, isWrapped: position > 0, hasSigmoidGates };
   }
-  return [...taken];
+  return placed;
 }
 
 /**
@@ -57,7 +88,7 @@ export function deduplicateLayerNames(topology: unknown, taken = new Set<string>
   const renamed = new Map<unknown, string>();
   const names = layers.flatMap((layer) => {
     const layerConfig = layer.config;
-    if (layerConfig === undefined || Array.isArray(layerConfig) || layerConfig.layers !== undefined)
+    if (layerConfig === undefined || Array.isArray(layerConfig) || isModel(layer))
       return deduplicateLayerNames(layer, taken);
     const name = uniqueName(layerConfig.name ?? '', taken);
     taken.add(name);
@@ -72,13 +103,27 @@ export function deduplicateLayerNames(topology: unknown, taken = new Set<string>
   return names;
 }
 
+/** A custom layer may have a setting named `layers` too. */
+const isModel = ({ class_name: className = 'Model' }: Config) =>
+  /^(Hayate)?(Model|Sequential)$|^Functional$/.test(className);
+
+interface SavedLayer extends NamedLayer {
+  hasSigmoidGates: boolean;
+  /** If the layer wraps a model, the leaf layers of that model. */
+  wrapped: SavedLayer[];
+}
+
 /** The leaf layers, in order. Keras wraps the topology in `model_config`. */
-function layersIn(topology: unknown): NamedLayer[] {
-  const { model_config: inner, class_name: className = '', config } = (topology ?? {}) as Config;
+function layersIn(topology: unknown): SavedLayer[] {
+  const { model_config: inner, class_name: className = '', config = {} } = (topology ?? {}) as Config;
   if (inner !== undefined) return layersIn(inner);
   if (Array.isArray(config)) return config.flatMap(layersIn);
-  if (config?.layers !== undefined) return config.layers.flatMap(layersIn);
-  return [{ name: config?.name ?? '', className }];
+  if (config?.layers !== undefined && isModel(topology as Config)) return config.layers.flatMap(layersIn);
+  const { name = '', layer, recurrent_activation: gates } = config ?? {};
+  const inside = layer === undefined ? [] : layersIn(layer);
+  const wrapped = className === 'TimeDistributed' ? inside.flatMap((each) => [each, ...each.wrapped]) : [];
+  const hasSigmoidGates = gates === 'sigmoid' || (inside.length === 1 && inside[0]!.hasSigmoidGates);
+  return [{ name, className, hasSigmoidGates, wrapped }];
 }
 
 /** A reference to a layer's output in a Keras topology: the layer's name, followed by indices. */
@@ -89,5 +134,14 @@ interface Config {
   class_name?: string;
   name?: string;
   inbound_nodes?: Reference[][];
-  config?: unknown[] | { name?: string; layers?: unknown[]; input_layers?: Reference[]; output_layers?: Reference[] };
+  config?: unknown[] | Settings;
+}
+
+interface Settings {
+  name?: string;
+  layers?: unknown[];
+  input_layers?: Reference[];
+  output_layers?: Reference[];
+  layer?: unknown;
+  recurrent_activation?: unknown;
 }

@@ -41,7 +41,7 @@ export interface WeightSourceContext {
 export async function matchPretrainedWeights(
   { source, context }: { source: string; context: WeightSourceContext },
   layout: StateLayout,
-  { weights, pretrained }: SavedModel,
+  { weights, pretrained, loading }: SavedModel,
   onDownload?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
   if (pretrained?.source?.name === source)
@@ -52,7 +52,7 @@ export async function matchPretrainedWeights(
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
   // Checkpoints store a quantized matrix as a 1-D tensor. So if a stored tensor is 1-D, do not quantize it again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
-  return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
+  return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file, loading));
 }
 
 function describeOrigin({ adapter, ...base }: PretrainedSource): string {

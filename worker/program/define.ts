@@ -355,6 +355,11 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
    * `checkpoint.directory`. `hayate validate` lists the weights that do not match. Default: the layers' initializers.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);
+  /**
+   * The frozen weights that `initialWeights` may lack, such as `['projection/*']`, where `*` is a wildcard. They keep
+   * the values of their initializers. A job is refused if any other frozen weight is missing. Default: none.
+   */
+  randomWeights?: readonly string[];
   /** What training minimizes. The penalties of the layers' regularizers are added to this loss. */
   loss: Loss<Y, Prediction>;
   /** One optimizer for all trainable weights. Must be synchronous. */

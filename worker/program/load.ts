@@ -144,6 +144,7 @@ const programSchema = options(
         'must be the URL or the path of a file, job:NAME, or a function that returns one',
       )
       .optional(),
+    randomWeights: z.array(z.string(), "must be a list of names of weights, such as ['projection/*']").optional(),
     callbacks: callable(
       'must be a function: () => ({ onMetrics, onEnd }); validation: { everySteps, patience } stops early',
     ).optional(),

@@ -1,10 +1,11 @@
 import '../../../worker/engine/testing/reference-engine.ts';
-import { type Tensor, tf } from '../../../worker/engine/tf.ts';
+import { tf } from '../../../worker/engine/tf.ts';
 import { buildModel } from '../../../worker/graph/model.ts';
 import { stockLossOf } from '../../../worker/graph/testing/stock-loss.ts';
 import type { Batch, BatchData, TrainingProgram } from '../../../worker/program/define.ts';
 import { inDoublePrecision } from '../double-precision.ts';
 import { modelWeights, referenceLoop, tapeGradients } from '../reference-loop.ts';
+import { applyStockLayers } from '../stock-layers.ts';
 import { allSteps } from '../train.ts';
 
 /** Reference losses of a program's first steps, computed by stock TensorFlow.js on the CPU backend in float64. */
@@ -26,9 +27,7 @@ export async function referenceLosses(
         return tf.tensor(data as BatchData, [batchSize, ...(shape.slice(1) as number[])], dtype);
       });
       const loss = stockLossOf({ program, batchSize }, model, batch);
-      return tapeGradients(weights, () => {
-        return loss.fn(model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training: true }) as Tensor);
-      });
+      return tapeGradients(weights, () => loss.fn(applyStockLayers(model, inputs, true)));
     });
     return losses;
   });

@@ -1,6 +1,7 @@
 import type { OptimizerStep } from '../../engine/updates.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Graph, Variable } from '../../graph/graph.ts';
+import { matchesPattern } from '../../graph/weight-names.ts';
 import type { Pass, Passes } from '../../memory/event.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 
@@ -84,12 +85,7 @@ export function mayDecay(
   // Vectors are exempt from weight decay. In a mixture of experts, the bias vectors of all experts are stacked in one
   // matrix, so they must be recognized by name instead of by shape.
   if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
-  return !except.some((pattern) => matches(pattern, name));
-}
-
-function matches(pattern: string, name: string): boolean {
-  const literals = pattern.split('*').map((part) => RegExp.escape(part));
-  return new RegExp(`^${literals.join('.*')}$`).test(name);
+  return !except.some((pattern) => matchesPattern(pattern, name));
 }
 
 /** Throws {@link ProgramError} if a pattern in `weightDecay.except` matches no trainable weight. */
@@ -99,7 +95,9 @@ export function checkWeightDecayPatterns(
 ): void {
   if (typeof weightDecay !== 'object' || weightDecay.except === 'vectors') return;
   const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
-  const unmatched = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
+  const unmatched = (weightDecay.except ?? []).filter(
+    (pattern) => !names.some((name) => matchesPattern(pattern, name)),
+  );
   if (unmatched.length === 0) return;
   const few = names.length > 8 ? [...names.slice(0, 8), '…'] : names;
   throw new ProgramError(

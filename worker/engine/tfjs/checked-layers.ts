@@ -34,6 +34,11 @@ function withValidNames(kind: string, error: unknown): unknown {
 /** Dropout rates. They must be below 1, because TensorFlow.js silently disables dropout for rates of 1 or more. */
 const dropoutRates = ['rate', 'dropout', 'recurrentDropout'];
 
+const withDefaultGates = new WeakSet<object>();
+
+/** Whether the program has made this LSTM or GRU without a `recurrentActivation`, so that it uses `hardSigmoid`. */
+export const hasDefaultGates = (layer: object) => withDefaultGates.has(layer);
+
 /** Makes a layer factory throw a TypeError for unknown or invalid settings. TensorFlow.js silently ignores them. */
 const checked =
   (kind: string, create: LayerFactory): LayerFactory =>
@@ -54,6 +59,7 @@ const checked =
     }
     // Set `trainable` explicitly, because wrapper layers such as `bidirectional` ignore the setting.
     if ('trainable' in settings && settings.trainable === false) layer.trainable = false;
+    if (/lstm|gru/i.test(kind) && !Reflect.get(settings, 'recurrentActivation')) withDefaultGates.add(layer);
     const problems = Object.entries(settings).flatMap(([name, value]) => {
       if (value === undefined || value === null) return [];
       if (dropoutRates.includes(name) && !(value >= 0 && value < 1))

@@ -18,11 +18,28 @@ interface Conv1D extends Shaped {
   call: (inputs: core.Tensor | core.Tensor[], options: object) => core.Tensor;
 }
 
+interface Regularizer {
+  apply: (x: core.Tensor) => core.Tensor;
+}
+
+const activityRegularizers = new WeakMap<object, Regularizer | null>();
+
+export const activityRegularizerOf = (layer: object) => activityRegularizers.get(layer) ?? undefined;
+
 /**
  * Patches layers that deviate from their documentation: reshape with a dimension of -1, conv1d with causal padding,
- * and seeded dropout.
+ * seeded dropout, and activity regularizers.
  */
 export function patchLayers(): void {
+  // TensorFlow.js refuses to call or to load a layer that has an activity regularizer. So hide it from the layer, and
+  // thus from the export, which does not need it.
+  Object.defineProperty(layers.Layer.prototype, 'activityRegularizer', {
+    get: () => null,
+    set(this: object, regularizer: Regularizer | null) {
+      activityRegularizers.set(this, regularizer);
+    },
+  });
+
   // Ignore a dropout layer's own seed, and use the job's seed instead. With its own seed, the layer would drop the same
   // units in every step.
   const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;

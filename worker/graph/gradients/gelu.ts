@@ -1,6 +1,6 @@
 import { override } from '../../engine/override.ts';
-import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import { leafLayers } from '../layers.ts';
+import { type Tensor, tf } from '../../engine/tf.ts';
+import type { Call, LayerCall, Tensors } from '../../engine/tfjs/layers/call.ts';
 
 /** GELU is x · cdf(x) (Hendrycks and Gimpel, 2016). `pdf` is the derivative of `cdf`. */
 interface Gelu {
@@ -28,22 +28,19 @@ const variants: Readonly<Record<string, Gelu>> = {
   },
 };
 
-/** Makes every GELU in `model` save only its input for the backward pass. TensorFlow.js's GELU saves three tensors. */
-export function useGeluGradient(model: LayersModel): void {
-  for (const layer of leafLayers(model)) {
-    const activated = layer as { activation?: Activation };
-    const { activation } = activated;
-    const variant = variants[activation?.getClassName?.() ?? ''];
-    if (activation === undefined || variant === undefined) continue;
-    activation.apply = (x) => gelu(x, variant);
-    if (layer.getClassName() !== 'Dense') continue;
-    // Apply GELU outside of the dense layer. Otherwise the layer would not fuse its bias into the matmul.
-    const call = layer.call.bind(layer);
-    layer.call = (inputs, options) => {
-      using _linear = override(activated, { activation: { getClassName: () => 'linear', apply: (x) => x } });
-      return activation.apply(call(inputs, options) as Tensor);
-    };
+/** Calls a layer so that its GELU, if it has one, saves only its input. TensorFlow.js's GELU saves three tensors. */
+export function callWithGelu({ layer, inputs, options }: LayerCall, next: Call): Tensors {
+  const activated = layer as { activation?: Activation };
+  const { activation } = activated;
+  const variant = variants[activation?.getClassName?.() ?? ''];
+  if (activation === undefined || variant === undefined) return next(inputs, options);
+  if (layer.getClassName() !== 'Dense') {
+    using _gelu = override(activation, { apply: (x) => gelu(x, variant) });
+    return next(inputs, options);
   }
+  // Apply GELU outside of the dense layer. Otherwise the layer would not fuse its bias into the matmul.
+  using _linear = override(activated, { activation: { getClassName: () => 'linear', apply: (x) => x } });
+  return gelu(next(inputs, options) as Tensor, variant);
 }
 
 function gelu(input: Tensor, { cdf, pdf }: Gelu): Tensor {

@@ -1,5 +1,6 @@
 import { override } from '../../engine/override.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
+import type { Recording } from '../recording.ts';
 
 /** Gives a gradient rule access to its forward op. Only the tensors that the rule reads are saved for backward. */
 export interface RuleContext {
@@ -49,18 +50,19 @@ export function decompose(kernels: Readonly<Record<string, Decomposition>>): Dis
 
 /**
  * Patches `tf.customGrad` in two ways, until the returned object is disposed.
- * 1. If a function returns its input, the output becomes a copy. Otherwise the graph would treat input and output as
- *    one value, and ignore the custom gradient.
+ * 1. If a function returns a tensor that it has not computed, such as its input, the output becomes a copy. Otherwise
+ *    the graph would treat both as one value, and send the gradient to that tensor too.
  * 2. Inputs are protected from disposal, because some gradient functions read them later, as in `tf.logSigmoid`.
  */
-export function fixCustomGrad(): Disposable {
+export function fixCustomGrad(recording: Recording): Disposable {
   const stock = engine().customGrad.bind(engine());
   const customGrad = (custom: Custom) =>
     stock((...inputs) => {
       for (const input of inputs) if (input instanceof tf.Tensor) tf.keep(input);
+      const firstNode = recording.nodes.length;
       const { value, gradFunc } = custom(...inputs);
-      const isInput = inputs.some(({ dataId }) => dataId === value.dataId);
-      return { value: isInput ? tf.mul(value, 1) : value, gradFunc };
+      const isOwn = (recording.producerOf(recording.valueOf(value))?.id ?? -1) >= firstNode;
+      return { value: isOwn || value.dtype !== 'float32' ? value : tf.mul(value, 1), gradFunc };
     });
   return override(engine(), { customGrad });
 }

@@ -1,8 +1,7 @@
-import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
+import { type Tensor, tf } from '../../engine/tf.ts';
 import { asGraphError, GraphError } from '../../errors/graph-error.ts';
 import type { LossFunction } from '../../program/define.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
-import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
@@ -225,18 +224,4 @@ function describeShape(y: unknown): string {
   if (y instanceof tf.Tensor) return `has shape [${y.shape.join(', ')}] and type ${y.dtype}`;
   const parts = Object.entries(y as Readonly<Record<string, Tensor>>);
   return `is { ${parts.map(([name, { shape }]) => `${name}: [${shape.join(', ')}]`).join(', ')} }`;
-}
-
-/**
- * Adds each layer's regularization penalties to `loss` exactly once. TensorFlow.js omits the penalties of recurrent
- * layers, and counts the penalties of a shared layer repeatedly.
- */
-export function regularized(model: LayersModel, loss: Tensor): Tensor {
-  const all = new Set<Layer>([model]);
-  // Set iteration also visits elements added during the loop.
-  for (const layer of all) {
-    for (const field of Object.values(layer).flat()) if (field instanceof tf.layers.Layer) all.add(field);
-  }
-  const penalties = [...all].flatMap((layer) => (layer as unknown as { _losses: (() => Tensor)[] })._losses);
-  return penalties.reduce((total, penalty) => tf.add(total, penalty()), loss);
 }

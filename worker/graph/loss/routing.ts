@@ -1,4 +1,5 @@
-import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
+import { type Tensor, tf } from '../../engine/tf.ts';
+import type { LayerTree } from '../../engine/tfjs/layers/layer-tree.ts';
 import { observeRouting } from '../../engine/tfjs/layers/routed-experts.ts';
 import type { Recording } from '../recording.ts';
 import { pretrainedParts } from '../reference-model.ts';
@@ -17,11 +18,11 @@ export interface RecordedRouting {
 }
 
 /**
- * Runs `forward`, and records the output of each mixture-of-experts router. If `model` includes a frozen reference
+ * Runs `forward`, and records the output of each mixture-of-experts router. If the model includes a frozen reference
  * model, as in DPO, the routers of the reference model are not recorded.
  */
-export function recordRouting<T>(recording: Recording, model: LayersModel, forward: () => T) {
-  const { referenceLayers } = pretrainedParts(model);
+export function recordRouting<T>(recording: Recording, tree: LayerTree, forward: () => T) {
+  const { referenceLayers } = pretrainedParts(tree);
   const routings: RecordedRouting[] = [];
   const kept = (tensor: Tensor) => tf.keep(recording.tensorOf(recording.valueOf(tensor)));
   const result = observeRouting(({ layer, probabilities, experts, loadBalancingWeight }) => {

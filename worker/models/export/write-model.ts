@@ -187,6 +187,7 @@ export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?:
     .flatMap(({ name }) => tensors.get(name) ?? [])
     .map((tensor) => ({ ...tensor, isTrained: !frozen?.has(tensor.name) }));
   const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
-  const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
+  const naming = layers.weightNaming && { weightNaming: String(layers.weightNaming) };
+  const metadata = { format: 'hayate', ...naming, ...Object.fromEntries(entries) };
   return safetensorsFile('model.safetensors', weights, metadata, options);
 }

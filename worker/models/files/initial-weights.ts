@@ -2,7 +2,8 @@ import { redactUrls } from '@hayate/crds/redact.ts';
 import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import { ProgramError } from '../../errors/program-error.ts';
-import type { SavedModel } from '../../graph/saved-model.ts';
+import type { LoadingRules, SavedModel } from '../../graph/saved-model.ts';
+import { rejectAmbiguousNames } from './former-names.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { type SourceTensor } from './source-tensor.ts';
 
@@ -23,15 +24,17 @@ export interface WeightMatch {
 
 /**
  * Matches the model's weights with those in `file` by name and shape, without reading values. Hayate, tf.layers and
- * PyTorch names are accepted. Throws ProgramError if no weight matches.
+ * PyTorch names are accepted. Throws ProgramError if no weight matches, or if the match breaks one of the `rules`.
  */
 export function matchWeights(
   layout: StateLayout,
   weights: SavedModel['weights'],
   file: readonly SourceTensor[],
+  rules?: LoadingRules,
 ): WeightMatch {
   const given = withRecurrentKernels(file);
-  const byName = new Map(given.map((tensor) => [tensor.name, tensor]));
+  const aliased = given.flatMap((tensor) => ('layersName' in tensor ? [[tensor.layersName, tensor] as const] : []));
+  const byName = new Map([...aliased, ...given.map((tensor) => [tensor.name, tensor] as const)]);
   const matched: string[] = [];
   const missing: string[] = [];
   const missingFrozen: string[] = [];
@@ -61,7 +64,35 @@ export function matchWeights(
     const message = `initialWeights has none of the model's weights: the model has ${listNames(missing)}${theirs}`;
     throw new ProgramError('badWeights', message);
   }
-  return result;
+  if (rules === undefined) return result;
+  const lacking = new Set(weights.map(({ name }) => name).filter((name) => !sources.has(name)));
+  rejectAmbiguousNames(sources, lacking, rules);
+  rejectRandomFrozen(
+    rules.required.filter((name) => lacking.has(name) && frozenNames.has(name)),
+    result,
+  );
+  rejectOtherGates(sources, rules);
+  return { ...result, missingFrozen: [] };
+}
+
+function rejectRandomFrozen(names: readonly string[], { missingFrozen, unused }: WeightMatch): void {
+  if (names.length === 0) return;
+  const labels = missingFrozen.filter((label) => names.includes(label.replace(/ \(.*/, '')));
+  const theirs = unused.length === 0 ? '' : `; the file also has ${listNames(unused)}`;
+  const patterns = [...new Set(names.map((name) => `'${name.replace(/[^/]+$/, '*')}'`))];
+  throw new ProgramError(
+    'badWeights',
+    `initialWeights lacks the frozen weights ${listNames(labels)}, which would stay random${theirs}; give their layers the names and shapes in the file, or make them trainable. If they are meant to be random, write randomWeights: [${listNames(patterns)}]`,
+  );
+}
+
+function rejectOtherGates(sources: ReadonlyMap<string, SourceTensor>, { withDefaultGates }: LoadingRules): void {
+  const name = withDefaultGates.find((each) => 'hasSigmoidGates' in (sources.get(each) ?? {}));
+  if (name === undefined) return;
+  throw new ProgramError(
+    'badWeights',
+    `the weights of ${name.replace(/\/[^/]+$/, '')} in initialWeights were trained with sigmoid gates, but the layer uses hardSigmoid, the default of TensorFlow.js; write recurrentActivation: 'sigmoid', or recurrentActivation: 'hardSigmoid' if you mean that`,
+  );
 }
 
 export interface MatchSummary {

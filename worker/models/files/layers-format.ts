@@ -60,6 +60,7 @@ export async function layersFormat({ layers, tensors }: TrainedModel): Promise<M
     format: 'layers-model',
     generatedBy: 'Hayate',
     convertedBy: null,
+    weightNaming: layers.weightNaming,
     modelTopology: layers.topology,
     userDefinedMetadata: layers.metadata,
     weightsManifest: [{ paths: [file], weights: manifest }],

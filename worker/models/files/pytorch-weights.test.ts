@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import { weightOrigins } from '../../graph/model.ts';
+import { layerTree } from '../../engine/tfjs/layers/layer-tree.ts';
+import { weightOrigins } from '../../graph/named-weights.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { materialize } from './testing/materialize.ts';
@@ -118,10 +119,10 @@ describe('PyTorch weights', () => {
       return tf.layers.bidirectional({ name, inputShape, layer, mergeMode: 'concat' });
     };
     const model = tf.sequential({ layers: [twoWays('enc', [3, 2]), twoWays('enc_l1', [3, 6])] });
-    const names = [...weightOrigins(model).values()].map(({ name }) => name);
+    const names = [...weightOrigins(layerTree(model)).values()].map(({ name }) => name);
     assert.deepEqual([...found.keys()].sort(), names.sort());
     model.setWeights(
-      [...weightOrigins(model).values()].map(({ name }) => {
+      [...weightOrigins(layerTree(model)).values()].map(({ name }) => {
         const { data, shape } = found.get(name) as StateTensor;
         return tf.tensor(data, [...shape]);
       }),

@@ -56,7 +56,9 @@ export function withRecurrentKernels(file: readonly SourceTensor[]): SourceTenso
     const sum = one && { ...one, name: as('bias'), addend: other };
     replaced.set(
       `${module}${suffix}`,
-      [...kernels, sum].flatMap((tensor) => tensor ?? []),
+      [...kernels, sum].flatMap((tensor) =>
+        tensor ? { ...tensor, ...(gates === 4 && { hasSigmoidGates: true }) } : [],
+      ),
     );
   }
   const partOf = (name: string) => name.replace(/\.(weight|bias)_[ih]h(?=(_l\d+(_reverse)?)?$)/, '');

@@ -8,7 +8,8 @@ import { safetensorsHeader } from '../../checkpoint/format.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState } from '../../checkpoint/state-buffer.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { weightOrigins } from '../../graph/model.ts';
+import { layerTree } from '../../engine/tfjs/layers/layer-tree.ts';
+import { weightOrigins } from '../../graph/named-weights.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
 import { canonicalWeightNames } from '../../graph/weight-names.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -101,7 +102,9 @@ describe('initial weights', () => {
       return { modelArtifactsInfo: { dateSaved: new Date(), modelTopologyType: 'JSON' } };
     });
     await model.save(saved);
-    const names = new Map([...weightOrigins(model).values()].map(({ name }, at) => [name, model.getWeights()[at]]));
+    const names = new Map(
+      [...weightOrigins(layerTree(model)).values()].map(({ name }, at) => [name, model.getWeights()[at]]),
+    );
     const read = await loadWeights(file, folder);
     assert.deepEqual(
       read.map(({ name, data }) => [name, ...data]),

@@ -4,6 +4,7 @@ import { redactUrls } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
 import { decodeLayout } from '../../checkpoint/format.ts';
 import { openFrozen } from '../../checkpoint/frozen.ts';
+import { isOfFormat1 } from '../../checkpoint/migration.ts';
 import type { ElementRange } from '../../checkpoint/shards.ts';
 import { chunkBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { mapInOrder } from '../../checkpoint/tasks/pool.ts';
@@ -13,12 +14,13 @@ import { elementsOf } from '../../engine/tensor.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
-import { canonicalWeightNames } from '../../graph/weight-names.ts';
+import { placeWeights } from '../../graph/weight-names.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { resolveLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { concatenate, type ReadableFile, readBytes } from '../../io/storage/readable-file.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
+import { withCurrentNames } from './former-names.ts';
 import { baseOf, type OpenBase, streamed } from './read-model.ts';
 import type { FileTensor, StreamedTensor } from './source-tensor.ts';
 import { isHttp, ModelFiles } from './weights-file.ts';
@@ -47,6 +49,8 @@ const manifestTypes = {
 } as const;
 
 const modelJson = z.object({
+  generatedBy: z.unknown().optional(),
+  weightNaming: z.unknown().optional(),
   modelTopology: z.unknown(),
   weightsManifest: z.array(
     z.object({
@@ -99,9 +103,7 @@ export async function readWeights(source: string, directory: string, openBase?: 
     const files = new ModelFiles(location);
     if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
       return withoutSlots(await openSafetensors(files, location, openBase));
-    const manifest = await files.open();
-    if (manifest.bytes > maxManifestBytes) throw new Error(`it is larger than ${formatBytes(maxManifestBytes)}`);
-    const json = parseBoundedJson((await readBytes(manifest)).toString('utf8'));
+    const json = await readManifest(files, location);
     const names = shardNamesOf(json);
     if (names === undefined) return await openLayersModel(files, json);
     const shards = new Set(names.map((name) => files.sibling(name)));
@@ -109,6 +111,12 @@ export async function readWeights(source: string, directory: string, openBase?: 
   } catch (cause) {
     throw weightsError(location, cause);
   }
+}
+
+async function readManifest(files: ModelFiles, location: string): Promise<unknown> {
+  const manifest = await files.open(location);
+  if (manifest.bytes > maxManifestBytes) throw new Error(`it is larger than ${formatBytes(maxManifestBytes)}`);
+  return parseBoundedJson((await readBytes(manifest)).toString('utf8'));
 }
 
 /** Opens the shards and returns all their tensors in one list. Throws ProgramError above `maxTensors` tensors. */
@@ -137,7 +145,7 @@ export function weightsError(source: string, cause: unknown): Error {
 }
 
 async function openLayersModel(files: ModelFiles, json: unknown): Promise<StreamedTensor[]> {
-  const { modelTopology, weightsManifest } = modelJson.parse(json);
+  const { generatedBy, weightNaming, modelTopology, weightsManifest } = modelJson.parse(json);
   const found: StreamedTensor[] = [];
   for (const { paths, weights } of weightsManifest) {
     const file = concatenate(await Array.fromAsync(paths, (name) => files.open(files.sibling(name))));
@@ -149,18 +157,41 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
       offset += storedBytes(values);
     }
   }
-  const names = canonicalWeightNames(
+  const placed = placeWeights(
     modelTopology,
     found.map(({ name }) => name),
   );
-  return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
+  const hasFormerNames = generatedBy === 'Hayate' && weightNaming === undefined;
+  return found.map((tensor, at) => {
+    const { name, isWrapped, hasSigmoidGates } = placed[at]!;
+    return {
+      ...tensor,
+      name,
+      ...(isWrapped && { layersName: tensor.name }),
+      ...(hasFormerNames && !isWrapped && { hasFormerName: true }),
+      ...(hasSigmoidGates && { hasSigmoidGates }),
+    };
+  });
+}
+
+/** Reads the model.json that Hayate 0.7 has exported beside a model.safetensors, in the same order. */
+async function formerModelBeside(files: ModelFiles, tensors: readonly TensorSpec[]) {
+  if (!tensors.some(({ name }) => name.endsWith('_2'))) return undefined;
+  const json = await readManifest(files, files.sibling('model.json')).catch((error: unknown) => {
+    if (error instanceof StorageError && error.code !== 'unusable') throw error;
+  });
+  const { modelTopology: topology, weightsManifest = [], weightNaming } = modelJson.safeParse(json).data ?? {};
+  const listed = weightsManifest.flatMap(({ weights }) => weights);
+  const shapesOf = (specs: readonly TensorSpec[]) => JSON.stringify(specs.map(({ shape }) => shape));
+  if (weightNaming !== undefined || shapesOf(listed) !== shapesOf(tensors)) return undefined;
+  return { topology, weights: tensors.map(({ name }, at) => ({ name, layersName: listed[at]!.name })) };
 }
 
 /** All tensors of a safetensors file, and its header. Throws if the file is malformed. */
 export async function parseSafetensors(
   file: ReadableFile,
   fileName: string,
-): Promise<{ header: Buffer; tensors: FileTensor[] }> {
+): Promise<{ header: Buffer; metadata: unknown; tensors: FileTensor[] }> {
   const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
   if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
     const advice =
@@ -168,7 +199,7 @@ export async function parseSafetensors(
     throw new Error(`it is truncated or not a safetensors file; ${advice}`);
   }
   const header = await readBytes(file, 0, headerEnd);
-  const { __metadata__: _, ...entries } = z
+  const { __metadata__: metadata, ...entries } = z
     .record(z.string(), z.unknown())
     .parse(parseBoundedJson(header.toString('utf8', 8)));
   let declaredBytes = 0;
@@ -187,14 +218,17 @@ export async function parseSafetensors(
     const chunks = values ? tensorIn(file, { name, shape }, values).chunks : unreadableChunks(`${name} is ${dtype}`);
     return { name, shape, chunks, file: fileName, dtype, bytes, readBytes: readStored };
   });
-  return { header, tensors };
+  return { header, metadata, tensors };
 }
 
 async function openSafetensors(files: ModelFiles, location: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
   const file = await files.open(location);
-  const { header, tensors } = await parseSafetensors(file, basename(location));
+  const { header, metadata, tensors } = await parseSafetensors(file, basename(location));
   const checkpoint = decodeLayout(header);
   if ('isOtherFormat' in checkpoint) throw new Error(checkpoint.reason);
+  const { format, weightNaming } = (metadata ?? {}) as { format?: unknown; weightNaming?: unknown };
+  if (format === 'hayate' && weightNaming === undefined)
+    return withCurrentNames(tensors, await formerModelBeside(files, tensors));
   // Skip integer tensors. In a PyTorch state dict they are counters and indices, and not weights.
   if (!checkpoint.ok) return tensors.filter(({ dtype }) => isFloatType(dtype));
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
@@ -205,7 +239,9 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   // A checkpoint can name the folder of its base model. If the checkpoint comes from a URL, do not open that folder.
   // Otherwise the server could make the job read any folder.
   const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
-  return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
+  const own = withoutSlots(stored).map((tensor) => streamed(location, tensor));
+  const named = isOfFormat1(checkpoint.value) ? withCurrentNames(own, checkpoint.value.model) : own;
+  return [...named, ...(base?.tensors ?? [])];
 }
 
 function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {

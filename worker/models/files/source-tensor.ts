@@ -22,6 +22,12 @@ export interface StreamedTensor extends TensorSpec {
   };
   /** If the tensor is stored in blocks, returns the range of each block. A read always fetches whole blocks. */
   ranges?: (() => ElementRange[]) | undefined;
+  /** The name in model.json, if Hayate's name is that of a wrapper around the weight's layer. */
+  layersName?: string;
+  /** Set if Hayate 0.7 has named the weight, and its current name is not known. See former-names.ts. */
+  hasFormerName?: true;
+  /** Set for a weight of a recurrent layer that was trained with sigmoid gates. */
+  hasSigmoidGates?: true;
   /** Set only for the tensors of a checkpoint. */
   sha256?: string;
   /** If the tensor is converted from PyTorch's axis order, returns the original tensor, which is faster to read. */

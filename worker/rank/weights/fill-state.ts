@@ -1,7 +1,7 @@
 import { digestWeights } from '../../checkpoint/digest.ts';
 import { resumedCounters } from '../../checkpoint/identity.ts';
 import type { Peers } from '../../checkpoint/pieces.ts';
-import { hasFrozenWeightsOf, loadCheckpointPart } from '../../checkpoint/read.ts';
+import { hasFrozenWeightsOf, loadCheckpointPart, loadMigratedPart } from '../../checkpoint/read.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { shardCount, withoutSlots } from '../../checkpoint/state-buffer.ts';
@@ -84,7 +84,7 @@ async function execute(plan: WeightsPlan, loader: Loader, facts: Facts | undefin
   if (source.kind === 'snapshot' && rank === 0) await loader.fetchSnapshot(source.rank);
   if (checkpoint === undefined) return undefined;
 
-  const { path } = checkpoint;
+  const { path, migration } = checkpoint;
   const chosen = facts && chooseCheckpoint(facts).checkpoint;
   const own = rank === 0 ? buffer : { tensors: sharded(buffer.tensors), frozen: sharded(buffer.frozen ?? []) };
   const agreeOn = async (part: Damage['part'], problem: string | undefined) => {
@@ -92,8 +92,12 @@ async function execute(plan: WeightsPlan, loader: Loader, facts: Facts | undefin
     const reason = (await allGather(problem?.slice(0, 500) ?? '')).find(Boolean);
     return reason === undefined ? undefined : { path, part, reason };
   };
-  const read = async (part: 'frozen' | 'tensors') =>
-    await agreeOn(part, await loadCheckpointPart(path, part, own, files, peers));
+  const read = async (part: 'frozen' | 'tensors') => {
+    const loading = migration
+      ? loadMigratedPart({ path, migration }, part, own, files, peers)
+      : loadCheckpointPart(path, part, own, files, peers);
+    return await agreeOn(part, await loading);
+  };
   const compareFrozen = async () => {
     const isSame = await hasFrozenWeightsOf(own, checkpoint.referenced, chosen?.layout, allGather);
     return await agreeOn('reinitialized', isSame ? undefined : 'the digests differ');
@@ -142,7 +146,7 @@ function reportProblems(facts: Facts, { log }: Loader, warned: Set<string>): voi
 /** Adds the counters and the history to the tensors. Ranks other than 0 get them later, with rank 0's broadcast. */
 function restoredBy({ source, step, checkpoint }: WeightsPlan, buffer: TrainingState, facts?: Facts): Restored {
   const otherJob = checkpoint?.earlierJob;
-  const isFrozenStored = checkpoint?.frozen === 'read' && otherJob === undefined;
+  const isFrozenStored = checkpoint?.frozen === 'read' && otherJob === undefined && !checkpoint.migration;
   if (facts === undefined) {
     // A rank that writes shards needs no digests, but it must know that the frozen weights are not written again.
     const storedFrozen = isFrozenStored && shardCount(buffer) !== undefined ? [] : undefined;

@@ -92,6 +92,7 @@ function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'init
     snapshot === undefined ? [] : { rank, metadata: decodeMetadata(snapshot.metadata) },
   );
   const program = { config, identity, layout, datasetSize, initialWeights, refersToBase: pretrained.isReferenced };
+  const formerNames = built.model?.loading?.formerNames;
   const hasNccl = request.broadcast !== undefined;
   return {
     rank: config.rank,
@@ -100,7 +101,13 @@ function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'init
     files: countingReads(attempt, shards?.files ?? jobStorage(attempt), request.onRead),
     peers: shards?.peers,
     allGather: (value) => member.allGather('weights', value),
-    gatherFacts: async (damage) => ({ ...program, snapshots, hasNccl, ...(await findStoredFacts(attempt, damage)) }),
+    gatherFacts: async (damage) => ({
+      ...program,
+      formerNames,
+      snapshots,
+      hasNccl,
+      ...(await findStoredFacts(attempt, damage)),
+    }),
     findReaders: async (files) => {
       await download(attempt, pretrained, files);
       return await findReaders(attempt, files, { member, pretrained, initialWeights, isRemote: !!shards?.isRemote });

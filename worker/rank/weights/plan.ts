@@ -5,6 +5,7 @@ import type { Layout } from '../../checkpoint/format.ts';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { type JobIdentity, parameterChanges, planResume, resumedCounters } from '../../checkpoint/identity.ts';
 import { awaitedUid, goneResultMessage, missingJobMessage } from '../../checkpoint/jobs.ts';
+import { type Migration, planMigration } from '../../checkpoint/migration.ts';
 import { planReading, type ReadingShare, ranksPerCopy } from '../../checkpoint/pieces.ts';
 import { type FoundCheckpoint, modelMismatch } from '../../checkpoint/read.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
@@ -42,6 +43,8 @@ export interface Facts {
   identity: JobIdentity;
   /** The tensors of rank 0. */
   layout: StateLayout;
+  /** How a checkpoint of format 1 names the weights. See `LoadingRules`. */
+  formerNames?: Readonly<Record<string, string>> | undefined;
   datasetSize: number | undefined;
   /** The name of the files with the initial weights. Undefined if the initial weights are random. */
   initialWeights: string | undefined;
@@ -119,6 +122,8 @@ export interface CheckpointPlan {
   frozen: 'read' | 'compare';
   /** The names of the frozen weights that stay in the base model's files. */
   referenced: readonly string[];
+  /** Set if the checkpoint is of format 1, and stores this model differently. */
+  migration?: Migration;
   /** Whether training has ended at this checkpoint, so that the attempt only reports the stored result. */
   isFinished: boolean;
 }
@@ -159,11 +164,14 @@ export function planWeights(facts: Facts): Decision {
   const shares = dividesInitial
     ? planReading(facts.readers.initialWeights!, ranksPerCopy(allTensors(facts.layout)))
     : undefined;
+  const migration = checkpoint?.migration;
+  const lacksWeights = Object.values(migration ?? {}).includes('');
+  const fromInitializers = lacksWeights ? { name: undefined, refersToBase, shares: undefined } : undefined;
   return {
     kind: 'load',
     source,
     step: snapshot?.metadata.step ?? checkpoint?.step ?? 0,
-    initialWeights: initializes ? { name: facts.initialWeights, refersToBase, shares } : undefined,
+    initialWeights: initializes ? { name: facts.initialWeights, refersToBase, shares } : fromInitializers,
     checkpoint: checkpoint && {
       path: checkpoint.path,
       step: checkpoint.step,
@@ -171,6 +179,7 @@ export function planWeights(facts: Facts): Decision {
       earlierJob: checkpoint.earlierJob,
       frozen: isFrozenCorrupt ? 'compare' : 'read',
       referenced: namesOf(checkpoint.layout.referenced),
+      ...(migration && { migration }),
       isFinished,
     },
     baseModel: readsBase ? planBaseModel(facts) : undefined,
@@ -178,7 +187,7 @@ export function planWeights(facts: Facts): Decision {
 }
 
 type Candidate = StoredJob['checkpoints'][number] & Pick<CheckpointPlan, 'earlierJob'>;
-type Checkpoint = Candidate & { layout: Layout };
+type Checkpoint = Candidate & { layout: Layout; migration?: Migration };
 export type SkippedCheckpoint = Candidate & { reason: string; isBeyondEnd: boolean };
 
 /** Returns the newest intact checkpoint, and the files that cannot be used, newest first. */
@@ -191,13 +200,22 @@ export function chooseCheckpoint(facts: Facts): { checkpoint: Checkpoint | undef
       if (problem === undefined) intact.push({ ...file, layout: file.layout!, earlierJob });
       else skipped.push({ ...file, earlierJob, ...problem });
     }
-    return intact[0];
+    return intact[0] && withMigration(intact[0], facts);
   };
   const { job, earlierJob: earlier, config } = facts;
   const name = config.checkpoint.resumeFrom!;
   const checkpoint =
     newestOf(job) ?? (earlier && newestOf(earlier, { name, directory: earlier.directory, jobUid: earlier.uid }));
   return { checkpoint, skipped: skipped.sort((a, b) => b.step - a.step) };
+}
+
+function withMigration(checkpoint: Checkpoint, { layout: state, formerNames = {} }: Facts): Checkpoint {
+  const { layout } = checkpoint;
+  const migration = planMigration(layout, state, formerNames);
+  if (migration === undefined) return checkpoint;
+  // The migration has compared the weights. Their digest is that of the former names, so it must not count as a change.
+  const identity = layout.identity && { ...layout.identity, aspects: { ...layout.identity.aspects, weights: '' } };
+  return { ...checkpoint, migration, layout: { ...layout, identity } };
 }
 
 function problemOf(file: FoundCheckpoint, jobUid: string, facts: Facts) {
@@ -229,7 +247,7 @@ function damageTo({ path }: FoundCheckpoint, part: Damage['part'], { damage }: F
 function hasFinishedAt(checkpoint: Checkpoint, facts: Facts): boolean {
   if (checkpoint.result === undefined || checkpoint.earlierJob !== undefined) return false;
   if (damageTo(checkpoint, 'result', facts) !== undefined) return false;
-  return modelMismatch(checkpoint.layout, facts.layout) === undefined;
+  return checkpoint.migration === undefined && modelMismatch(checkpoint.layout, facts.layout) === undefined;
 }
 
 function chooseSnapshot({ snapshots, layout, bestStep }: Facts, checkpoint?: Checkpoint): Snapshot | undefined {
@@ -296,7 +314,7 @@ function refuseChanges(
   const before = stored.identity ?? identity;
   const counters = resumedCounters(stored, identity);
   const refused = planResume(before, identity, counters, config.checkpoint.acceptChangedProgram === true).refusal;
-  const mismatch = checkpoint && modelMismatch(checkpoint.layout, layout);
+  const mismatch = checkpoint && !checkpoint.migration ? modelMismatch(checkpoint.layout, layout) : undefined;
   const newStage = newStageAdvice(config, job, checkpoint?.path);
   // Prefer `mismatch` to a general ModelChanged refusal, because it names the first weight that differs.
   if (mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {

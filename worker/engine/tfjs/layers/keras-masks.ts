@@ -1,5 +1,8 @@
-import { clone, dispose, keep, logicalAnd, Tensor } from '@tensorflow/tfjs-core';
-import { LayersModel, layers } from '@tensorflow/tfjs-layers';
+import * as tf from '@tensorflow/tfjs-core';
+import { layers } from '@tensorflow/tfjs-layers';
+
+type Tensor = tf.Tensor;
+export type Masks = readonly (Tensor | null | undefined)[];
 
 const masks = new WeakMap<Tensor, Tensor>();
 
@@ -9,52 +12,79 @@ export function kerasMaskOf(output: Tensor): Tensor | undefined {
   return mask?.isDisposed ? undefined : mask;
 }
 
-/**
- * Patches tf.layers to attach a mask to each layer's output, as Keras does. Without the patch, a layer receives only
- * the mask of its first input, or even an unrelated layer's mask. Masks are also lost at the boundaries of a model.
- */
-export function trackKerasMasks(): void {
-  const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as layers.Layer;
-  // Replace `computeMask` of the merge layers, because the original adds an extra axis and ignores some inputs.
-  merge.computeMask = (_inputs, inputMasks) => {
-    const given = [inputMasks].flat().filter((mask) => mask !== null && mask !== undefined);
-    return given.length === 0 ? (null as never) : given.reduce((all, mask) => logicalAnd(all, mask));
-  };
+export const fits = (mask: Tensor, { shape }: Tensor) => mask.shape.every((size, axis) => size === shape[axis]);
 
-  const prototype: { apply: layers.Layer['apply'] } = layers.Layer.prototype;
-  const { apply } = prototype;
-  let depth = 0;
-  // A layer inside another layer runs in tf.tidy, which would dispose the inner layer's mask. So keep the masks of
-  // inner layers until the outermost layer returns.
-  const kept: Tensor[] = [];
-  prototype.apply = function tracked(this: layers.Layer, given, options) {
-    const inputs = [given].flat();
-    if (!inputs.every((input) => input instanceof Tensor)) return apply.call(this, given, options);
-    depth++;
-    try {
-      const result = apply.call(this, given, options);
-      const outputs = [result].flat() as Tensor[];
-      const outputMasks = this instanceof LayersModel ? outputs.map(kerasMaskOf) : propagate(this, inputs);
-      outputs.forEach((output, at) => {
-        const mask = outputMasks[at];
-        masks.delete(output);
-        if (!mask?.shape.every((size, axis) => size === output.shape[axis])) return;
-        const copy = clone(mask);
-        masks.set(output, copy);
-        if (depth > 1) kept.push(keep(copy));
-      });
-      return result;
-    } finally {
-      if (--depth === 0) dispose(kept.splice(0));
-    }
-  };
+/** Returns a tensor with the values of `x` that has `mask`, or no mask if `mask` is undefined. */
+export function withMask(x: Tensor, mask: Tensor | undefined): Tensor {
+  const copy = tf.clone(x);
+  if (mask !== undefined) masks.set(copy, mask.dtype === 'bool' ? mask : tf.cast(mask, 'bool'));
+  return copy;
+}
+
+/** Appends axes of size 1 to a mask, so that it broadcasts over `x`. */
+export function broadcastable(mask: Tensor, x: Tensor): Tensor {
+  return tf.reshape(
+    mask,
+    x.shape.map((_, axis) => mask.shape[axis] ?? 1),
+  );
+}
+
+let depth = 0;
+const kept: Tensor[] = [];
+
+/** Runs a layer, and attaches the masks that `masksOf` returns to its outputs. */
+export function attachingMasks<T extends Tensor | Tensor[]>(run: () => T, masksOf: (outputs: Tensor[]) => Masks): T {
+  depth++;
+  try {
+    const result = run();
+    const outputs = [result].flat() as Tensor[];
+    const outputMasks = masksOf(outputs);
+    outputs.forEach((output, at) => {
+      const mask = outputMasks[at];
+      masks.delete(output);
+      if (!mask || !fits(mask, output)) return;
+      const copy = tf.clone(mask);
+      masks.set(output, copy);
+      // A layer inside another layer runs in tf.tidy, which would dispose the inner layer's mask. So keep the masks of
+      // inner layers until the outermost layer returns.
+      if (depth > 1) kept.push(tf.keep(copy));
+    });
+    return result;
+  } finally {
+    if (--depth === 0) tf.dispose(kept.splice(0));
+  }
 }
 
 /** Layers that propagate masks in Keras, but not in TensorFlow.js. */
 const activationLayers = new Set(['LeakyReLU', 'ELU', 'ThresholdedReLU']);
 
-function propagate(layer: layers.Layer, inputs: Tensor[]): (Tensor | null)[] {
+/** The masks of a layer's outputs, if the layer declares that it supports masks. */
+export function declaredMasks(layer: layers.Layer, inputs: Tensor[]): Masks {
   const inputMasks = inputs.map((input) => kerasMaskOf(input) ?? null);
   if (activationLayers.has(layer.getClassName())) return inputMasks;
   return layer.supportsMasking ? [layer.computeMask(inputs, inputMasks as Tensor[])].flat() : [];
+}
+
+/**
+ * The masks of a layer's outputs, as in Keras. A layer's own `computeMask` decides. Without one, an output keeps the
+ * mask that an inner layer has given it.
+ */
+export function outputMasks(layer: layers.Layer, inputs: Tensor[], outputs: Tensor[]): Masks {
+  const inputMasks = inputs.map((input) => kerasMaskOf(input) ?? null);
+  if (layer.computeMask !== layers.Layer.prototype.computeMask)
+    return [layer.computeMask(inputs, inputMasks as Tensor[])].flat();
+  const passed = layer.getClassName() === 'Softmax' ? inputMasks : declaredMasks(layer, inputs);
+  return outputs.map((output, at) => kerasMaskOf(output) ?? passed[at]);
+}
+
+/** The base class of `add`, `multiply` and the other elementwise merge layers. */
+export const mergePrototype = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as layers.Layer;
+export const { computeMask: stockMergeMask } = mergePrototype as { computeMask: layers.Layer['computeMask'] };
+
+/** Replaces `computeMask` of the merge layers, because the original adds an extra axis and ignores some inputs. */
+export function patchMergeMasks(): void {
+  mergePrototype.computeMask = (_inputs, inputMasks) => {
+    const given = [inputMasks].flat().filter((mask) => mask !== null && mask !== undefined);
+    return given.length === 0 ? (null as never) : given.reduce((all, mask) => tf.logicalAnd(all, mask));
+  };
 }

@@ -3,8 +3,10 @@ import { mul, relu, serialization, type Tensor } from '@tensorflow/tfjs-core';
 import { CausalAttention } from './causal-attention.ts';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { GatedDeltaRule } from './gated-delta-rule.ts';
-import { trackKerasMasks } from './keras-masks.ts';
+import { HayateModel, HayateSequential } from './hayate-model.ts';
+import { patchMergeMasks } from './keras-masks.ts';
 import { LatentAttention } from './latent-attention.ts';
+import { patchLayerCalls } from './layer-calls.ts';
 import { LoraDense, LoraEmbedding } from './lora.ts';
 import { Mamba2 } from './mamba2.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
@@ -53,9 +55,10 @@ class SquaredRelu extends serialization.Serializable {
   }
 }
 
-for (const serializable of [...Object.values(layerClasses), SquaredRelu])
+for (const serializable of [...Object.values(layerClasses), SquaredRelu, HayateModel, HayateSequential])
   serialization.registerClass<serialization.Serializable>(serializable);
-trackKerasMasks();
+patchMergeMasks();
+patchLayerCalls();
 
 // Also register `gelu_new` as `geluNew`, since TensorFlow.js converts the name to camel case when it loads a model.
 const { classNameMap } = serialization.SerializationMap.getMap();

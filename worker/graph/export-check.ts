@@ -1,0 +1,174 @@
+import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
+import { override } from '../engine/override.ts';
+import { generator } from '../engine/random.ts';
+import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import { withLargeWeights } from '../engine/tfjs/large-weights.ts';
+import { HayateModel, HayateSequential } from '../engine/tfjs/layers/hayate-model.ts';
+import { mergePrototype, stockMergeMask } from '../engine/tfjs/layers/keras-masks.ts';
+import type { CallHandler } from '../engine/tfjs/layers/layer-calls.ts';
+import { type LayerNode, type LayerTree, layerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import { needsReshaping } from '../engine/tfjs/layers/normalization-call.ts';
+import { GraphError } from '../errors/graph-error.ts';
+import { textOf } from '../errors/program-error.ts';
+import { hasCustomCode, isCustom } from './custom-layers.ts';
+import { layerHandler } from './layer-handler.ts';
+import { asWeight, type Layer } from './layers.ts';
+import { collectAddedLosses } from './loss/penalties.ts';
+import type { SavedModel } from './saved-model.ts';
+import { forward, restoreWeights, type Session } from './session.ts';
+import { ValueNumbers } from './value-numbers.ts';
+
+/*
+ * An export must predict what the job validated. To find out whether it will, the model is rebuilt from its saved
+ * topology, as an app would load it, and its inference is traced and compared with that of the program's model.
+ */
+
+const maskSources = (layer: Layer) => layer.getClassName() === 'Masking' || ('maskZero' in layer && layer.maskZero);
+const readsMasks = (layer: Layer) =>
+  layer instanceof tf.layers.RNN || /^(GlobalAveragePooling1D|Softmax)$/.test(layer.getClassName());
+const hasOptions = ({ inboundNodes }: Layer) =>
+  inboundNodes.some(({ callArgs }) => Object.keys(callArgs ?? {}).length > 0);
+const isHayateModel = (layer: Layer) => layer instanceof HayateModel || layer instanceof HayateSequential;
+
+/**
+ * Returns `saved`, as a HayateModel if plain TensorFlow.js would compute something else or could not load its weights.
+ * @param inputs the model's inputs in the session's recording
+ * @throws GraphError if a custom layer cannot be rebuilt from its config
+ */
+export async function checkExport(session: Session, saved: SavedModel, inputs: Tensor[]): Promise<SavedModel> {
+  const { tree } = session;
+  const layers = tree.nodes.map(({ layer }) => layer);
+  const hasMasks = layers.some(maskSources) && layers.some(readsMasks);
+  const hasEqualNames = saved.weights.some(
+    ({ layersName }, at) => layersName.split('/').at(-1) !== tree.weights[at]?.variable.originalName.split('/').at(-1),
+  );
+  const needsHayate = hasEqualNames || layers.some(isHayateModel) || layers.some(needsReshaping);
+  if (!hasMasks && !hasCustomCode(tree) && !layers.some(hasOptions)) return needsHayate ? asHayateModel(saved) : saved;
+
+  const numbers = new ValueNumbers(session.recording);
+  const trained = infer(session, numbers, inputs);
+  if (!hasCustomCode(tree)) {
+    if (!isSameInPlain(session, numbers, inputs, trained)) return asHayateModel(saved, { calls: 'keras' });
+    return needsHayate ? asHayateModel(saved) : saved;
+  }
+  const rebuilt = await rebuild(tree, saved);
+  try {
+    const copy = withCopiedWeights(session, rebuilt);
+    rejectOtherResults(tree, trained, () => infer(copy, numbers, inputs));
+    if (!isSameInPlain(copy, numbers, inputs, trained)) return asHayateModel(saved, { calls: 'keras' });
+    const listed = rebuilt.model.weights.map(({ originalName }) => originalName);
+    const loadsByName =
+      listed.length === saved.weights.length &&
+      saved.weights.every(({ layersName }, at) => layersName === rebuilt.weights[at]?.variable.originalName);
+    return needsHayate || !loadsByName ? asHayateModel(saved) : saved;
+  } finally {
+    for (const { variable } of rebuilt.weights) asWeight(variable).val.dispose();
+  }
+}
+
+const messageOf = (error: unknown) => (error instanceof Error ? error.message : textOf(error));
+
+/** @param more marks a change of what the model computes, which a job that resumes an older checkpoint then reports */
+function asHayateModel(saved: SavedModel, more: object = {}): SavedModel {
+  const { class_name: className, config } = saved.topology as { class_name: string; config: object };
+  const { className: marked } = className.endsWith('Sequential') ? HayateSequential : HayateModel;
+  return { ...saved, topology: { ...saved.topology, class_name: marked, config: { ...config, ...more } } };
+}
+
+interface Inference {
+  /** The value numbers of the model's outputs. */
+  outputs: string;
+  /** The value numbers of what each call of a custom layer has returned, in order. */
+  calls: { layer: Layer; outputs: string }[];
+}
+
+function infer(session: Session, numbers: ValueNumbers, inputs: Tensor[], { isPlain = false } = {}): Inference {
+  const { recording, tree } = session;
+  const calls: { layer: Layer; values: number[] }[] = [];
+  const valuesOf = (tensors: unknown) => ([tensors].flat() as Tensor[]).map((tensor) => recording.valueOf(tensor));
+  const handle: CallHandler = (call, next) => {
+    const outputs = session.handle(call, next);
+    if (isCustom(call.layer)) calls.push({ layer: call.layer, values: valuesOf(outputs) });
+    return outputs;
+  };
+  restoreWeights(session);
+  const firstDraw = recording.randomInputs.length;
+  // Like `predict`, pass no options.
+  const run = () => collectAddedLosses(() => valuesOf(tree.model.call(inputs, undefined as never))).result;
+  const { result } = forward({ ...session, handle }, run, { isPlain });
+  restoreWeights(session);
+  numbers.alignDraws('inference', firstDraw);
+  return {
+    outputs: numbers.of(result),
+    calls: calls.map(({ layer, values }) => ({ layer, outputs: numbers.of(values) })),
+  };
+}
+
+function isSameInPlain(session: Session, numbers: ValueNumbers, inputs: Tensor[], trained: Inference): boolean {
+  using _masks = override(mergePrototype, { computeMask: stockMergeMask });
+  try {
+    return infer(session, numbers, inputs, { isPlain: true }).outputs === trained.outputs;
+  } catch {
+    // A stray mask or initial state often has the wrong shape.
+    return false;
+  }
+}
+
+/** Loads the saved topology, with the program's classes registered. Throws {@link GraphError} if that fails. */
+async function rebuild(tree: LayerTree, { topology }: SavedModel): Promise<LayerTree> {
+  const custom = tree.nodes.filter(({ layer }) => isCustom(layer));
+  const { classNameMap } = tf.serialization.SerializationMap.getMap();
+  const registered = { ...classNameMap };
+  for (const { layer } of custom) tf.serialization.SerializationMap.register(layer.constructor as never);
+  using _quiet = muteTfjsWarnings();
+  // An app draws other random numbers than the job did.
+  using _random = override(Math, { random: generator(0, 2) });
+  try {
+    const modelTopology = JSON.parse(JSON.stringify(topology)) as object;
+    const load = () => tf.loadLayersModel(tf.io.fromMemory({ modelTopology }));
+    return layerTree(await withLargeWeights<LayersModel>('deferred', load));
+  } catch (error) {
+    throw notRebuilt(custom, `fails: ${messageOf(error).split('\n')[0]}`);
+  } finally {
+    for (const { layer } of custom) delete classNameMap[layer.getClassName()];
+    Object.assign(classNameMap, registered);
+  }
+}
+
+/** Returns a session for the rebuilt model, whose weights are the same graph values as those of the program's model. */
+function withCopiedWeights(session: Session, rebuilt: LayerTree): Session {
+  const { tree, recording, backend } = session;
+  const shapesOf = (node?: LayerNode) => JSON.stringify(node?.weights.map(({ variable }) => variable.shape));
+  const other = tree.members.filter((member, at) => shapesOf(member) !== shapesOf(rebuilt.members[at]));
+  if (other.length > 0) throw notRebuilt(other.slice(0, 1), 'gives it other weights');
+  const originals = tree.weights.map(({ variable }) => asWeight(variable));
+  const copies = rebuilt.weights.map(({ variable }) => asWeight(variable));
+  backend.record(recording, () =>
+    copies.forEach(({ val }, at) => val.assign(recording.tensorOf(recording.valueOf(originals[at]!.val)))),
+  );
+  const copyOf = new Map(originals.map((weight, at) => [weight, copies[at]!]));
+  const weights = new Map([...session.weights].map(([name, named]) => [name, named.map((each) => copyOf.get(each)!)]));
+  return { ...session, tree: rebuilt, weights, handle: layerHandler(rebuilt) };
+}
+
+function rejectOtherResults(tree: LayerTree, trained: Inference, inferRebuilt: () => Inference): void {
+  const custom = tree.nodes.filter(({ layer }) => isCustom(layer));
+  let rebuilt: Inference;
+  try {
+    rebuilt = inferRebuilt();
+  } catch (error) {
+    throw notRebuilt(custom, `gives a model that fails: ${messageOf(error)}`);
+  }
+  if (rebuilt.outputs === trained.outputs) return;
+  const differing = trained.calls.find(({ outputs }, at) => outputs !== rebuilt.calls[at]?.outputs);
+  const blamed = custom.filter(({ layer }) => layer === differing?.layer);
+  throw notRebuilt(blamed.length > 0 ? blamed : custom, 'makes it compute something else');
+}
+
+function notRebuilt(nodes: readonly LayerNode[], outcome: string): GraphError {
+  const names = [...new Set(nodes.map(({ layer }) => layer.getClassName()))].join(' or ') || 'the model';
+  return new GraphError(
+    'unsupported',
+    `the export would not predict what the job trains, because rebuilding ${names} from its config ${outcome}; give the constructor one object of settings, pass it to super, and return each setting from getConfig() { return { ...super.getConfig(), setting: this.setting }; }. Use camelCase for settings that are strings, and this.addWeight for random tensors`,
+  );
+}

@@ -1,0 +1,70 @@
+import { type Tensor, tf } from '../engine/tf.ts';
+import type { Call, LayerCall, Tensors } from '../engine/tfjs/layers/call.ts';
+import type { CallHandler } from '../engine/tfjs/layers/layer-calls.ts';
+import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import { callNormalization, isNormalization } from '../engine/tfjs/layers/normalization-call.ts';
+import { activityRegularizerOf } from '../engine/tfjs/patched-layers.ts';
+import { GraphError, missingOp } from '../errors/graph-error.ts';
+import { callWithGelu } from './gradients/gelu.ts';
+import { fasterNormalization } from './gradients/normalization.ts';
+import type { Layer } from './layers.ts';
+
+const advice: Readonly<Record<string, string>> = {
+  Softmax: 'write softmax({ axis: -1 }) for the last axis',
+  SeparableConv2D: "write dataFormat: 'channelsLast', or useBias: false",
+};
+
+/** What a trace does around each call of a layer: it uses Hayate's version of the layer, and names it in errors. */
+export function layerHandler({ nodes }: LayerTree): CallHandler {
+  const paths = new Map(nodes.map(({ layer, path }) => [layer, path]));
+  const frozen = new Set(nodes.filter(({ isFrozen }) => isFrozen).map(({ layer }) => layer));
+  return (call, next) => {
+    const { layer } = call;
+    if (layer instanceof tf.LayersModel) return next(call.inputs, call.options);
+    try {
+      forgetDropoutMasks(layer);
+      const outputs = requireSync(compute({ ...call, isFrozen: call.isFrozen || frozen.has(layer) }, next));
+      addActivityPenalty(layer, outputs);
+      return outputs;
+    } catch (thrown) {
+      const error = missingOp(thrown) ?? thrown;
+      if (!(error instanceof Error) || error.message.startsWith('the layer ')) throw error;
+      const what = advice[layer.getClassName()];
+      const message = `the layer ${paths.get(layer) ?? layer.name}: ${error.message}${what ? `; ${what}` : ''}`;
+      throw new GraphError(error instanceof GraphError ? error.code : 'modelFailed', message, { cause: error });
+    }
+  };
+}
+
+function compute(call: LayerCall, next: Call): Tensors {
+  if (isNormalization(call.layer)) return callNormalization(call, fasterNormalization(call.layer, next));
+  return callWithGelu(call, next);
+}
+
+interface Cell {
+  cells?: Cell[];
+  dropoutMask?: unknown;
+  recurrentDropoutMask?: unknown;
+}
+
+/** A cell keeps its dropout masks for all steps of a sequence. `tf.layers.rnn` would keep them for later calls too. */
+function forgetDropoutMasks(layer: Layer): void {
+  if (!(layer instanceof tf.layers.RNN)) return;
+  const cell = layer.cell as Cell;
+  for (const each of cell.cells ?? [cell]) Object.assign(each, { dropoutMask: null, recurrentDropoutMask: null });
+}
+
+/** As in Keras, the penalty is divided by the number of samples. */
+function addActivityPenalty(layer: Layer, outputs: Tensors): void {
+  const regularizer = activityRegularizerOf(layer);
+  if (regularizer === undefined) return;
+  for (const output of [outputs].flat() as Tensor[])
+    layer.addLoss(() => tf.div(regularizer.apply(output), output.shape[0] ?? 1));
+}
+
+/** Throws {@link GraphError} if a layer returned a promise. */
+function requireSync<T>(returned: T): T {
+  if (!(returned instanceof Promise)) return returned;
+  returned.catch(() => undefined); // it may reject later, because capture has no tensor data
+  throw new GraphError('dataDependent', 'call returns a promise; compute with tf ops only, without async and await');
+}
