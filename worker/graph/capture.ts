@@ -24,6 +24,7 @@ import {
   type Feed,
   type Graph,
   type Node,
+  type OneClassCheck,
   type Value,
   type ValueId,
   type Variable,
@@ -34,9 +35,11 @@ import { finalActivation, scoresOf } from './loss/logits.ts';
 import { fusedLoss, lossTerms } from './loss/loss.ts';
 import { type Mean, normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
-import { type Objective, objectiveOf } from './loss/objective.ts';
-import { type CustomLossCall, customLossObstacle, Padding, paddingStartsOf } from './loss/padding.ts';
+import { dataOf, type Objective, objectiveOf } from './loss/objective.ts';
+import { severalLabelsProblem } from './loss/one-class.ts';
+import { customLossObstacle, Padding, paddingStartsOf } from './loss/padding.ts';
 import { regularized } from './loss/penalties.ts';
+import { type CustomLossCall, resizedTraces } from './loss/resized-traces.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { type CaptureRequest, exampleFor, ofOneMicroBatch, outputsOf } from './model.ts';
@@ -183,8 +186,18 @@ export async function captureEvaluation<P>(
   request: CaptureRequest<P> & Pick<Graph, 'variables'>,
 ): Promise<EvaluationGraph> {
   return withSession(request, (session) => {
-    const { recording, tree } = session;
+    const { recording, tree, backend } = session;
     const feeds = inputFeeds(session, request);
+    const customMetrics: [what: string, call: CustomLossCall][] = [];
+    const onCustomMetric = (what: string, call: CustomLossCall) => void customMetrics.push([what, call]);
+    const requireOneClass = (y: Tensor, check: OneClassCheck) => {
+      const feed = feeds.list.find(({ value }) => value === recording.valueOf(y))!;
+      feed.oneClass ??= check;
+      // The first training batch usually shows the problem, long before the first validation would.
+      const targets = request.example && dataOf(request.example, feed);
+      const problem = targets && severalLabelsProblem(check, targets);
+      if (problem !== undefined) throw new GraphError('unsupported', problem);
+    };
     const { result } = forward(session, () => {
       const { call, objective, routings } = predict(session, request, feeds, false);
       const { predictions, masks } = call.result;
@@ -197,6 +210,7 @@ export async function captureEvaluation<P>(
         mask: masks[output],
         term: objective.terms.find((term) => term.output === output),
         ...finalActivation(recording, predictions[output] as Tensor),
+        requireOneClass,
         scoreFor: (fn: BuiltinLoss) => {
           const metricObjective = { terms: [{ fn, output, y: undefined }], targets: [] };
           return scoresOf(recording, predictions, metricObjective)[output] as Tensor;
@@ -206,12 +220,14 @@ export async function captureEvaluation<P>(
       const loss = { name: 'loss', ...meanStatistics(terms, request.batchSize) };
       return packStatistics([
         loss,
-        ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed }),
+        ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed, onCustomMetric }),
         ...expertImbalance(routings, { objective, fed, batchSize: request.batchSize }),
       ]);
     });
     const variables = usedVariables(recording, request.variables);
     const graph = finish(recording, { variables, feeds: feeds.list, outputs: [recording.valueOf(result.numbers)] });
+    // The traces are made only for their check of broadcasts.
+    for (const [what, call] of customMetrics) resizedTraces(backend, what, call);
     return { graph, metrics: result.metrics };
   });
 }

@@ -44,7 +44,7 @@ describe('lossSchema', () => {
       ],
     );
     assert.deepEqual(lossProblems(['mse', { fn: 'mse', fromLogits: true }]), [
-      'loss.1.fromLogits needs a cross entropy',
+      'loss.1.fromLogits needs a cross entropy or a function',
     ]);
     assert.match(lossProblems([{ weight: 1 }]).join(), /^loss.0.fn must be one of .*, not undefined$/);
     for (const empty of [{}, []])

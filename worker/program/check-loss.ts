@@ -40,7 +40,10 @@ const withOptions = options({
   const isSparse = isLossName(loss.fn) && builtinLoss(loss.fn) === 'sparseSoftmaxCrossEntropy';
   if (loss.ignoreIndex !== undefined && !isSparse)
     context.addIssue({ code: 'custom', path: ['ignoreIndex'], message: 'needs a sparse cross entropy' });
-  for (const key of isCrossEntropy(loss.fn) ? [] : ['fromLogits', 'labelSmoothing', 'classWeight'])
+  if (isCrossEntropy(loss.fn)) return;
+  if (loss.fromLogits !== undefined && typeof loss.fn !== 'function')
+    context.addIssue({ code: 'custom', path: ['fromLogits'], message: 'needs a cross entropy or a function' });
+  for (const key of ['labelSmoothing', 'classWeight'])
     if (loss[key] !== undefined) context.addIssue({ code: 'custom', path: [key], message: 'needs a cross entropy' });
 }, always);
 

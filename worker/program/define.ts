@@ -67,8 +67,8 @@ export type LossFunction<Y = Tensor, Prediction = Tensor> = (
 ) => Tensor | SumAndCount | readonly (Tensor | SumAndCount)[];
 
 /**
- * A loss with options, like an instance of a Keras loss class. `fromLogits`, `labelSmoothing` and `classWeight` are
- * rejected unless `fn` names a cross entropy.
+ * A loss with options, like an instance of a Keras loss class. `labelSmoothing` and `classWeight` are rejected
+ * unless `fn` names a cross entropy, and `fromLogits` unless it names one or is a function.
  * @example
  * const loss: LossOptions = { fn: 'categoricalCrossentropy', fromLogits: true, labelSmoothing: 0.1 };
  */
@@ -79,12 +79,16 @@ export interface LossOptions {
   weight?: number;
   /**
    * Whether the model outputs logits. A value that contradicts the model's last activation is rejected. Default: false
-   * if `fn` is a Keras loss name, and otherwise inferred from the model.
+   * if `fn` is a Keras loss name, and otherwise inferred from the model. If `fn` is a function, this only tells binary
+   * metrics where to cut an output without a sigmoid: at 0 if true, and at 0.5 if false.
    */
   fromLogits?: boolean;
   /** Fraction of each label that is spread evenly over all classes, from 0 to 1. Default: 0. */
   labelSmoothing?: number;
-  /** Maps a class index to a loss weight for its samples, like Keras's `class_weight`. Default: 1 for each class. */
+  /**
+   * Maps a class index to a loss weight for its samples, like Keras's `class_weight`. Default: 1 for each class. With
+   * `sigmoidCrossEntropy`, the keys are the targets 0 and 1. A key that no target can have is rejected.
+   */
   classWeight?: Readonly<Record<number, number>>;
   /**
    * Sparse cross entropies and built-in metrics skip targets with this label, like PyTorch's `ignore_index`. Default:

@@ -2,6 +2,7 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../../errors/graph-error.ts';
 import type { MetricName } from '../../program/define.ts';
 import { type BuiltinLoss, builtinLoss, isLossName, isRegressionLoss } from '../../program/loss-names.ts';
+import type { OneClassCheck } from '../graph.ts';
 import { fusedLoss, oneHot } from './loss.ts';
 import { type Mask, masked, maskedLabels, maskIgnored } from './masks.ts';
 import { type Mean, maskedMean, toRatio } from './mean.ts';
@@ -19,6 +20,8 @@ export interface MetricInput {
   endsWithSoftmax: boolean;
   /** Returns logits for a cross-entropy loss, otherwise the prediction. */
   scoreFor: (loss: BuiltinLoss) => Tensor;
+  /** Has the rows of `y` checked in each batch. */
+  requireOneClass: (y: Tensor, check: OneClassCheck) => void;
 }
 
 /** A metric's statistics for one batch, which can be summed over batches. {@link Formula} describes `sums`. */
@@ -40,6 +43,7 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
     const why = `validation.metrics has ${metric}, which needs classes, but ${String(input.term?.fn)} without a final sigmoid or softmax is a regression`;
     throw new GraphError('unsupported', `${why}; use meanAbsoluteError, or with several outputs, a list for each`);
   }
+  checkCustomLossOutput(metric, input);
   if (isTop(metric)) return meanStatistics([maskedMean(isInTopK(metric, input), input.mask)], samples);
   switch (metric) {
     case 'accuracy':
@@ -61,6 +65,29 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
     case 'confusionMatrix':
       return { formula: metric, sums: confusionMatrix(input) };
   }
+}
+
+/** Only a built-in loss or a final activation says how to read an output. Throws {@link GraphError} if it is unclear. */
+function checkCustomLossOutput(metric: MetricName, input: MetricInput): void {
+  const { term, endsWithSigmoid, endsWithSoftmax, mask } = input;
+  if (typeof term?.fn === 'string') return;
+  if (endsWithSigmoid || endsWithSoftmax) {
+    if (term?.fromLogits !== true) return;
+    const problem = `the loss has fromLogits: true, but the model ends with a ${endsWithSigmoid ? 'sigmoid' : 'softmax'} and predicts probabilities`;
+    throw new GraphError('unsupported', `${problem}; remove either fromLogits or the activation`);
+  }
+  if (hasSparseLabels(input)) return;
+  const classes = classCount(input);
+  if (classes > 1) return input.requireOneClass(input.y, { metric, classes, allowsEmptyRows: mask !== undefined });
+  const needsThreshold = metric !== 'auc' && metric !== 'perplexity' && !isTop(metric);
+  if (!needsThreshold || term?.fromLogits !== undefined) return;
+  const problem = `validation.metrics has ${metric}, which needs a threshold, but the loss is a function and the output has no sigmoid`;
+  // A function that receives all outputs at once has no options.
+  const advice =
+    term === undefined
+      ? "give the output layer activation: 'sigmoid', and write the loss for probabilities"
+      : 'for logits, which are cut at 0, write loss: { fn: …, fromLogits: true }; for probabilities, which are cut at 0.5, write fromLogits: false';
+  throw new GraphError('unsupported', `${problem}; ${advice}`);
 }
 
 export function meanStatistics(terms: readonly Mean[], samples: number): Statistics {
@@ -111,7 +138,7 @@ const predictedPositives = (input: MetricInput) => float(tf.greater(binaryScores
 /** Returns the scores of a binary output, shifted so that a score above 0 predicts the positive class. */
 function binaryScores(input: MetricInput): Tensor {
   const { prediction, term, endsWithSigmoid, scoreFor } = input;
-  if (isHinge(input)) return prediction;
+  if (isHinge(input) || (typeof term?.fn === 'function' && term.fromLogits === true)) return prediction;
   return term?.fn === 'sigmoidCrossEntropy' || endsWithSigmoid
     ? scoreFor('sigmoidCrossEntropy')
     : tf.sub(prediction, 0.5);

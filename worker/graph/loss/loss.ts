@@ -5,7 +5,8 @@ import type { BuiltinLoss } from '../../program/loss-names.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
-import type { CustomLossCall, LossArguments, Padding } from './padding.ts';
+import type { Padding } from './padding.ts';
+import type { CustomLossCall, LossArguments } from './resized-traces.ts';
 
 interface TermInput {
   y: Tensor | undefined;
@@ -195,7 +196,7 @@ function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight:
   if (weight !== undefined && loss.length > 0 && loss.length < 4) {
     throw new GraphError(
       'unsupported',
-      'batches have sample weights, but the loss function ignores them; give it a fourth parameter, weight, and multiply the per-sample losses by it',
+      'batches have sample weights, but the loss function ignores them; give it a fourth parameter, weight, of shape [n], reduce the losses to that shape, and multiply them by it',
     );
   }
   let returned: unknown;

@@ -5,6 +5,7 @@ import { builtinMetric, type MetricInput, meanStatistics, type Statistics } from
 import { jointArguments, signatureAdvice } from './loss.ts';
 import { parseMeans } from './mean.ts';
 import type { Objective } from './objective.ts';
+import type { CustomLossCall } from './resized-traces.ts';
 import type { MetricLayout } from './statistics.ts';
 
 interface MetricTensors extends Statistics {
@@ -17,6 +18,8 @@ export interface MetricInputs {
   objective: Objective;
   /** The batch's tensor for each entry of `objective.targets`. */
   fed: readonly Tensor[];
+  /** Called before each custom metric is evaluated. `what` names it in errors. */
+  onCustomMetric: (what: string, call: CustomLossCall) => void;
 }
 
 /** Returns the target tensor `y` of a model output, or undefined if the batch has no target for that output. */
@@ -28,16 +31,21 @@ export function yOf({ jointLoss, terms, targets }: Objective, fed: readonly Tens
 /** Computes the validation metrics, except the loss. Throws {@link GraphError} if a metric does not fit the model. */
 export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: MetricInputs): MetricTensors[] {
   if (metrics === undefined) return [];
-  const { outputs, objective, fed } = inputs;
+  const { outputs, objective, fed, onCustomMetric } = inputs;
   const samples = outputs[0]?.prediction.shape[0] as number;
   const prefixOf = (name: string) => (outputs.length === 1 ? '' : `${name}_`);
+  const customOf = (list: Metrics, given: Record<'y' | 'prediction', unknown>, prefix = '') =>
+    customCalls(list, given).map(({ name, call }) => {
+      onCustomMetric(`the metric ${name}`, call);
+      return { name: `${prefix}${name}`, ...meanStatistics(call.loss(call.given), samples) };
+    });
   if (isList(metrics)) {
     const labeled = outputs.filter(({ y }) => y !== undefined);
     const named = (labeled.length > 0 ? labeled : outputs).flatMap((output) =>
       builtinMetrics(metrics, output, prefixOf(output.name)),
     );
     const predictions = outputs.map(({ prediction }) => prediction);
-    return [...named, ...customMetrics(metrics, jointArguments(objective.targets, fed, predictions), samples)];
+    return [...named, ...customOf(metrics, jointArguments(objective.targets, fed, predictions))];
   }
   const names = outputs.map(({ name }) => name);
   const unknown = Object.keys(metrics).filter((name) => !names.includes(name));
@@ -47,10 +55,7 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   }
   return outputs.flatMap((output) => {
     const list = metrics[output.name] ?? [];
-    return [
-      ...builtinMetrics(list, output, prefixOf(output.name)),
-      ...customMetrics(list, output, samples, prefixOf(output.name)),
-    ];
+    return [...builtinMetrics(list, output, prefixOf(output.name)), ...customOf(list, output, prefixOf(output.name))];
   });
 }
 
@@ -84,20 +89,21 @@ function builtinMetrics(metrics: Metrics, output: MetricInputs['outputs'][number
   });
 }
 
-function customMetrics(
+function customCalls(
   metrics: Metrics,
   { y, prediction }: Record<'y' | 'prediction', unknown>,
-  samples: number,
-  prefix = '',
-): MetricTensors[] {
+): { name: string; call: CustomLossCall }[] {
   const functions = metrics.flatMap((metric) => (typeof metric === 'string' ? [] : Object.entries(metric)));
   return functions.map(([name, metric]) => {
-    let returned: unknown;
-    try {
-      returned = (metric as MetricFunction<unknown, unknown>)(tf, y, prediction);
-    } catch (error) {
-      throw asGraphError(`metric ${name}`, error, signatureAdvice(metric));
-    }
-    return { name: `${prefix}${name}`, ...meanStatistics(parseMeans(`the metric ${name}`, returned), samples) };
+    const loss: CustomLossCall['loss'] = (given) => {
+      let returned: unknown;
+      try {
+        returned = (metric as MetricFunction<unknown, unknown>)(tf, given.y, given.prediction);
+      } catch (error) {
+        throw asGraphError(`metric ${name}`, error, signatureAdvice(metric));
+      }
+      return parseMeans(`the metric ${name}`, returned);
+    };
+    return { name, call: { loss, given: { y, prediction, weight: undefined } } };
   });
 }

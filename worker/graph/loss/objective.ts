@@ -53,6 +53,7 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
   const targets: Target[] = [];
   const terms = settingsOf(loss, outputs).map(({ output, settings }): Term => {
     const { name, shape } = outputs[output] as Output;
+    checkClassWeight(settings, shape.at(-1) ?? 1);
     const feed = {
       part: 'y',
       name: outputs.length === 1 ? 'y' : name,
@@ -79,6 +80,22 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
     return { ...settings, ...(ignoreIndex !== undefined && { ignoreIndex }), output, y };
   });
   return { terms, targets: [...targets, ...weight] };
+}
+
+/** Throws {@link GraphError} if `classWeight` has a key that no target can have, since it would change nothing. */
+function checkClassWeight({ fn, classWeight = {} }: Each['settings'], units: number): void {
+  const isSigmoid = fn === 'sigmoidCrossEntropy';
+  const classes = isSigmoid ? 2 : units;
+  const unused = Object.keys(classWeight).find((key) => Number(key) >= classes || key !== String(Number(key)));
+  if (unused === undefined) return;
+  const problem = `the loss has a classWeight for class ${unused}`;
+  if (!isSigmoid || units === 1) {
+    const advice = `number the classes from 0, as in { 0: 1, ${classes - 1}: 5 }`;
+    throw new GraphError('unsupported', `${problem}, but its classes are 0 … ${classes - 1}; ${advice}`);
+  }
+  const perLabel = `(tf, y, logits) => tf.mean(tf.mul(tf.sub(tf.softplus(logits), tf.mul(y, logits)), weightOfEachLabel))`;
+  const advice = `to weight the positive targets of all labels, write { 1: … }; to weight labels, end the model without a sigmoid, and write loss: ${perLabel}`;
+  throw new GraphError('unsupported', `${problem}, but its keys are the targets 0 and 1, and no labels; ${advice}`);
 }
 
 /** Whether any loss is user-defined, in which case the dtype and shape of y must be inferred from a batch. */

@@ -4,30 +4,14 @@
  * by the global count. See docs/design/data-and-models.md.
  */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
-import { override } from '../../engine/override.ts';
-import type { DType } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { GraphError } from '../../errors/graph-error.ts';
 import { noMeanLoss } from '../batch-dependence.ts';
 import type { SampleMaskFeed } from '../graph.ts';
-import { Recording } from '../recording.ts';
+import type { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
-import { type Mean, type Ratio, toRatio } from './mean.ts';
-import { isMeanOverSamples, type LossTrace, randomnessObstacle } from './mean-rule.ts';
-
-/** The arguments of a custom loss. `y` and `prediction` may be lists or records of tensors. */
-export interface LossArguments {
-  y: unknown;
-  prediction: unknown;
-  weight: Tensor | undefined;
-}
-
-type CustomLoss = (given: LossArguments) => Mean[];
-
-export interface CustomLossCall {
-  loss: CustomLoss;
-  given: LossArguments;
-}
+import { type Ratio, toRatio } from './mean.ts';
+import { isMeanOverSamples, randomnessObstacle } from './mean-rule.ts';
+import { type CustomLossCall, type LossArguments, mapTensors, resizedTraces } from './resized-traces.ts';
 
 /** How a global batch is split. See the fields of `CaptureRequest`. */
 interface BatchSplit {
@@ -51,12 +35,6 @@ interface Run {
   start: number;
   size: number;
 }
-
-/**
- * A custom loss is traced at this batch size and at twice this size, and both traces must have the same nodes. Tracing
- * turns a constant of more than 16 equal elements into a Fill node, so both sizes must be above 16.
- */
-const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
@@ -99,47 +77,16 @@ export class Padding {
  * Explains why a custom loss changes its value if its batch is padded or split. Returns undefined for a mean over
  * samples, which may draw random numbers for each sample. This function starts new traces of the loss, so call it only
  * after the trace of the training step has ended.
+ * @throws GraphError if the loss broadcasts the batch axis against another axis
  */
-export function customLossObstacle(backend: CaptureBackend, { loss, given }: CustomLossCall): string | undefined {
-  try {
-    const single = trace(backend, loss, given, tracedSamples);
-    const double = trace(backend, loss, given, 2 * tracedSamples);
-    return randomnessObstacle(single, double) ?? (isMeanOverSamples(single, double) ? undefined : noMeanLoss);
-  } catch (error) {
-    // A loss that fails at another batch size has its batch size hard-coded.
-    if (error instanceof GraphError) return noMeanLoss;
-    throw error;
-  }
-}
-
-/** Traces `loss` for a batch of `samples` samples. `like` provides the dtypes and the other dimensions. */
-function trace(backend: CaptureBackend, loss: CustomLoss, like: LossArguments, samples: number): LossTrace {
-  const recording = new Recording(backend, new Map());
-  const feeds: { value: number }[] = [];
-  const feed = ({ shape, dtype }: Tensor) => {
-    const tensor = recording.feed(shape.with(0, samples), dtype as DType);
-    feeds.push({ value: recording.valueOf(tensor) });
-    return tensor;
-  };
-  // TensorFlow.js seeds each random tensor with Math.random, which tells the recording that the tensor is no constant.
-  using _random = override(Math, { random: () => (recording.pendingSeed = 0.5) });
-  const totals = backend.record(recording, () =>
-    loss(mapTensors(like, feed) as LossArguments)
-      .map((mean) => toRatio(mean, samples))
-      .map(({ sum, count }) => ({ sum: recording.valueOf(sum), count: recording.valueOf(count) })),
-  );
-  const { values, nodes, constants, randomInputs } = recording;
-  return { values, nodes, constants, randomInputs, feeds, totals };
+export function customLossObstacle(backend: CaptureBackend, call: CustomLossCall): string | undefined {
+  const traces = resizedTraces(backend, 'the loss', call);
+  if (traces === undefined) return noMeanLoss;
+  const { single, double } = traces;
+  return randomnessObstacle(single, double) ?? (isMeanOverSamples(single, double) ? undefined : noMeanLoss);
 }
 
 function samplesOf(batch: LossArguments, { start, size }: Run): LossArguments {
   const slice = (tensor: Tensor) => (tensor.shape[0] === size ? tensor : tf.slice(tensor, start, size));
   return mapTensors(batch, slice) as LossArguments;
-}
-
-function mapTensors(value: unknown, map: (tensor: Tensor) => Tensor): unknown {
-  if (value === undefined) return undefined;
-  if (value instanceof tf.Tensor) return map(value);
-  if (Array.isArray(value)) return value.map((each) => mapTensors(each, map));
-  return Object.fromEntries(Object.entries(value as object).map(([name, each]) => [name, mapTensors(each, map)]));
 }
