@@ -88,6 +88,11 @@ describe('a job in S3 @e2e', function () {
       assert.match(await hayate('export', source, '--overwrite'), /^net: 1 weight after 10 steps/);
     const exported = readFileSync(path.join(rig.directory, 'net/model.safetensors'));
     assert.deepEqual(exported, await withFile(`${model}/model.safetensors`, storage, readBytes));
+
+    const upload = ['export', 'net', '--output', `${directory}/published/`];
+    assert.match(await hayate(...upload), /after 10 steps, in s3:\/\/\S+\/published\/net\n/);
+    assert.deepEqual(exported, await withFile(`${directory}/published/net/model.safetensors`, storage, readBytes));
+    await assert.rejects(hayate(...upload), /published\/net already has .* --overwrite/);
   });
 
   it('resumes an earlier job through a short outage, and never starts from step 0 in a long one @slow', async () => {

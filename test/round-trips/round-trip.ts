@@ -142,7 +142,7 @@ class RoundTrip {
     this.check = `${title}: the job's own export`;
     await this.#checkExport(saved, job);
     this.check = `${title}: hayate export`;
-    await this.#checkExport({ folder: await this.#export(job, 'exported', []), base }, job);
+    await this.#checkExport({ folder: await this.#export(job, 'exported', base ? ['--adapter'] : []), base }, job);
     this.check = `${title}: hayate export --merge --dtype float32`;
     const exact = await this.#export(job, 'merged-float32', ['--merge', '--dtype', 'float32']);
     await this.#checkExport({ folder: exact }, job);

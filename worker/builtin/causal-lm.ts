@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { addSummary } from '../data/scope.ts';
+import { addSummary, dataScope } from '../data/scope.ts';
 import { openFiles } from '../data/shards/files.ts';
 import { Cells } from '../data/text/cells.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
@@ -15,7 +15,9 @@ import {
 import { readRows, textExtensions } from '../data/text/rows.ts';
 import { dependsOnRowLength, packedSamples, paddedSamples } from '../data/text/samples.ts';
 import type { Tf } from '../engine/tf.ts';
+import { quoted } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
+import { withTrainedMarkers } from '../models/hugging-face/from-pretrained.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
@@ -72,6 +74,11 @@ export default defineTraining({
     const dataset = await text.training(context);
     const message = 'validation data: none, and so no completions, as validationSplit is 0';
     if (context.parameters.validationSplit === 0) addSummary(message);
+    const { markers } = await builderOf(context.parameters, dataScope().text?.hasChats);
+    if (markers.length > 0) {
+      const cause = `the base model has not learned the end token ${quoted(markers[0]!)}`;
+      addSummary(`${cause}, so LoRA also trains the rows of ${markers.map(quoted).join(', ')}`);
+    }
     return dataset;
   },
   maxSkippedSamples,
@@ -83,8 +90,13 @@ export default defineTraining({
   },
 });
 
+async function builderOf(parameters: Parameters, hasChats = false) {
+  return await withTrainedMarkers(await openLanguageModel(parameters), { lora: parameters.lora, hasChats });
+}
+
 async function build(tf: Tf, parameters: Parameters, options: BuildOptions) {
-  return (await openLanguageModel(parameters)).build(tf, { ...options, ...buildOptions(parameters) });
+  const { hasChats } = await text.describe(parameters);
+  return (await builderOf(parameters, hasChats)).build(tf, { ...options, ...buildOptions(parameters) });
 }
 
 async function completions(parameters: Parameters): Promise<CompletionOptions> {

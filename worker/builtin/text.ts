@@ -85,7 +85,8 @@ const maxRowLength = 4096;
 
 interface DataDescription {
   shape: SampleShape;
-  /** `labels` and `validated` are missing if the data cannot be read. */
+  /** `hasChats`, `labels` and `validated` are missing if the data cannot be read. */
+  hasChats?: boolean | undefined;
   labels?: Labels;
   /** The first source that has validation rows. `includes` tells which of its rows they are. */
   validated?: { source: Source; rowFormat: RowFormat; includes: (row: number) => boolean } | undefined;
@@ -195,7 +196,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       rowFormat: { ...rowFormatOf(first.source), hasChats: first.corpus.hasChats },
       includes: first.options.includes,
     };
-    return { description: { shape, labels, validated }, samples };
+    return { description: { shape, hasChats: text.hasChats, labels, validated }, samples };
   }
 
   /** Caches the results of `describe`, which is called each time the model is built for tracing. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -73,6 +73,26 @@ function baseModel(name: string, files: Record<string, string | object> = {}): s
   return folder;
 }
 
+/** Like {@link baseModel}, but `<end>` has the output row of the unused token `<call>`, as in a base model. */
+function untrainedModel(name: string, files: Record<string, string | object> = {}): string {
+  const folder = baseModel(name, files);
+  for (const file of globSync(path.join(folder, '*.safetensors'))) {
+    const bytes = readFileSync(file);
+    const dataStart = 8 + Number(bytes.readBigUInt64LE());
+    const header = JSON.parse(bytes.toString('utf8', 8, dataStart));
+    const head = header[name === 'qwen3' ? 'model.embed_tokens.weight' : 'lm_head.weight'];
+    if (head === undefined) continue;
+    const [first, end] = head.data_offsets;
+    const startOf = (row: number) => dataStart + first + (row * (end - first)) / head.shape[0];
+    bytes.copyWithin(startOf(endId), startOf(30), startOf(31));
+    writeFileSync(file, bytes);
+  }
+  return folder;
+}
+
+const trainedTokensOf = (adapter: string) =>
+  JSON.parse(readFileSync(path.join(adapter, 'adapter_config.json'), 'utf8')).trainable_token_indices;
+
 function parametersWith(changes: object) {
   const { model = baseModel('llama3'), data = chats(), ...others } = changes as Record<string, unknown>;
   return { model, data, validationData: data, lora: {}, ...others };
@@ -83,10 +103,19 @@ const specOf = (changes: object, { steps = 1, builtin = 'causal-lm' } = {}) => (
   training: { program: { builtin }, parameters: parametersWith(changes), globalBatchSize: 1, steps },
 });
 
-async function warningOf(...job: Parameters<typeof specOf>): Promise<string | undefined> {
+function validated(...job: Parameters<typeof specOf>) {
   const spec = trainingJobSpec.parse(JSON.parse(JSON.stringify(specOf(...job))));
   const request = { job: { name: 'job', namespace: 'default', spec }, cwd: directory, volume: directory };
-  const { learningWarnings } = await validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} });
+  return validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} });
+}
+
+/** What a job says about the rows that it trains without being asked. */
+async function noticeOf(...job: Parameters<typeof specOf>): Promise<string | undefined> {
+  return (await validated(...job)).data?.find(({ message }) => message.includes('also trains the rows'))?.message;
+}
+
+async function warningOf(...job: Parameters<typeof specOf>): Promise<string | undefined> {
+  const { learningWarnings } = await validated(...job);
   return learningWarnings.find(({ reason }) => reason === 'FrozenEndToken')?.message;
 }
 
@@ -139,6 +168,34 @@ describe('an end token that is new to the model', function () {
       }
     });
   }
+
+  for (const [head, name] of Object.entries({ tied: 'qwen3', untied: 'llama3' }))
+    it(`is trained like addedTokens if its row of the ${head} head is untrained, even if the model stops there`, async () => {
+      for (const files of [{}, { 'generation_config.json': { eos_token_id: [eosId, endId] } }]) {
+        const model = untrainedModel(name, files);
+        assert.match((await noticeOf({ model }))!, /end token "<end>", so .* rows of "<end>", "<start>", "<think>"$/);
+        assert.equal(await warningOf({ model }), undefined);
+        const trained = trainedTokensOf(await exported({ model }));
+        assert.deepEqual(Object.values(trained)[0], [endId, 28, 29]);
+        assert.deepEqual(trained, trainedTokensOf(await exported({ model, ...parse(line) })));
+      }
+    });
+
+  it('is left as it is unless a new adapter of causal-lm freezes its untrained row in chats', async () => {
+    const model = untrainedModel('llama3');
+    const text = rows({ text: 'abc' });
+    const frozen = await exported({ model, data: text });
+    assert.equal(trainedTokensOf(frozen), undefined);
+    for (const job of [
+      { model: baseModel('llama3') },
+      { model, data: text },
+      { model, lora: undefined },
+      { model, lora: { modulesToSave: ['lm_head'] } },
+      { model, addedTokens: ['<end>'] },
+      { model: frozen },
+    ])
+      assert.equal(await noticeOf(job), undefined, JSON.stringify(job));
+  });
 
   it("gives advice that keeps the job's added tokens, and that each architecture accepts", async () => {
     const added = await warningOf({ addedTokens: ['<yes>', '<start>'] });
@@ -298,6 +355,22 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
       );
     });
 
+    it('is trained by all ranks, and a resumed job keeps the choice of its checkpoint', async () => {
+      const model = untrainedModel('llama3');
+      const job = (name: string, changes: object, resumeFrom?: string) => {
+        const { training } = specOf({ model, prompts: [], ...changes }, { steps: resumeFrom ? 2 : 1 });
+        const spec = { workers: { replicas: 2 }, training: { ...training, globalBatchSize: 2 } };
+        return manifest(name, { ...spec, checkpoint: { resumeFrom } });
+      };
+      const text = { data: rows({ text: 'abc' }) };
+      await run(job('with-rows', {}), job('without', text));
+      await run(job('still-with-rows', text, 'with-rows'), job('still-without', {}, 'without'));
+      const heads = ['with-rows', 'still-with-rows', 'without', 'still-without'].map(
+        (name) => trainedTokensOf(path.join(directory, '.hayate/volume/checkpoints/models/default', name))?.lm_head,
+      );
+      assert.deepEqual(heads, [[endId, 28, 29], [endId, 28, 29], undefined, undefined]);
+    });
+
     it('gives advice that trains the end token in a stage after plain text', async () => {
       const model = baseModel('qwen3');
       rmSync(path.join(model, 'chat_template.jinja'));
@@ -320,7 +393,7 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
         await hayate('export', 'advised', '--output', parent, ...options);
         return path.join(parent, 'advised');
       };
-      const adapter = await exportOf();
+      const adapter = await exportOf('--adapter');
       const merged = await exportOf('--merge', '--dtype', 'float32');
       const { trainable_token_indices } = JSON.parse(readFileSync(path.join(adapter, 'adapter_config.json'), 'utf8'));
       const [tokenIds] = Object.values<number[]>(trainable_token_indices);
@@ -328,5 +401,21 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
       assert.ok(relativeError(trained, await rowOf(model, 'model.safetensors', /embed_tokens/, endId)) > 0.01);
       assert.deepEqual(await rowOf(merged, 'model.safetensors', /embed_tokens/, endId), trained);
     });
+  });
+});
+
+describe('the end token of the published SmolLM2-135M @long', function () {
+  this.timeout(600_000);
+  before(() => (directory = mkdtempSync(path.join(tmpdir(), 'hayate-end-token-'))));
+  after(() => rmSync(directory, { recursive: true }));
+  const instruct = 'HuggingFaceTB/SmolLM2-135M-Instruct';
+
+  it('is trained in the base model', async () => {
+    const notice = await noticeOf({ model: 'HuggingFaceTB/SmolLM2-135M', chatTemplate: instruct });
+    assert.match(notice!, /rows of "<\|im_end\|>", "<\|im_start\|>"$/);
+  });
+
+  it('stays as it is in the Instruct model', async () => {
+    assert.equal(await noticeOf({ model: instruct }), undefined);
   });
 });

@@ -292,12 +292,12 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
       let isStalled = false;
       const hasFirstFormat = () =>
         existsSync(path.join(work, 'done')) &&
-        readdirSync(path.join(work, 'done')).some((name) => name.endsWith('.bin'));
+        readdirSync(path.join(work, 'done')).some((name) => name.startsWith('model.safetensors.'));
       gateway.faultOf = () => {
         isStalled ||= hasFirstFormat();
         return isStalled ? 'stall' : undefined;
       };
-      assert.match(await assertStops(() => isStalled), /interrupted; the files that this export had written to done/);
+      assert.match(await assertStops(() => isStalled), /interrupted; nothing in done has changed/);
     });
   });
 });

@@ -18,6 +18,8 @@ export interface Rank0Questions {
   describeFolder: (name: string) => Promise<string>;
   /** Runs `answerListWeights` from hugging-face/weight-files.ts on rank 0. The request and the result are JSON. */
   listWeights: (request: string) => Promise<string>;
+  /** Runs `answerEndToken` from hugging-face/end-token-row.ts on rank 0. The request and the result are JSON. */
+  trainsEndToken: (request: string) => Promise<string>;
 }
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */

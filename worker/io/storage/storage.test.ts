@@ -55,6 +55,19 @@ function storageContract(unfinishedWrites: () => Promise<string[]>, proxy?: () =
     assert.deepEqual(await storage.list(at('d')), ['sub']);
   });
 
+  it('shows a staged file only once it is committed, and leaves nothing of a discarded one', async () => {
+    for (const content of [text('new'), [large]]) {
+      await storage.write(at('f'), text('old'));
+      await (await storage.stage(at('f'), content)).discard();
+      const staged = await storage.stage(at('f'), content);
+      assert.equal(String(await read('f')), 'old');
+      await staged.commit();
+      assert.deepEqual(await unfinishedWrites(), []);
+      await staged.discard();
+      assert.ok((await read('f', 0, large.length)).equals(content[0]!));
+    }
+  });
+
   it('reads ranges, which end with the file', async () => {
     await storage.write(at('f'), text('0123456789'));
     await storage.write(at('empty'), []);

@@ -71,6 +71,9 @@ export interface Question {
     /** The location of a model or an adapter, as JSON. The answer has the names, shapes and types of its tensors. */
     { readonly $case: "weights"; readonly value: string }
     | { readonly $case: "tokens"; readonly value: TokenRange }
+    | //
+    /** A model and the token that ends its answers, as JSON. The answer says whether LoRA trains that token's row. */
+    { readonly $case: "endToken"; readonly value: string }
     | undefined;
 }
 
@@ -629,6 +632,9 @@ export const Question: MessageFns<Question> = {
       case "tokens":
         TokenRange.encode(message.body.value, writer.uint32(50).fork()).join();
         break;
+      case "endToken":
+        writer.uint32(58).string(message.body.value);
+        break;
     }
     return writer;
   },
@@ -692,6 +698,14 @@ export const Question: MessageFns<Question> = {
             }
 
             message.body = { $case: "tokens", value: TokenRange.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.body = { $case: "endToken", value: reader.string() };
             continue;
           }
         }

@@ -3,17 +3,25 @@ import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { rejectUnknownOptions } from '../../data/samples.ts';
+import { sourceOf } from '../../data/text/tokenizer.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';
-import { lineageOf, type PretrainedSource, type TrainableTokens } from '../../program/pretrained.ts';
+import {
+  lineageOf,
+  type ModelLocation,
+  type PretrainedSource,
+  type TrainableTokens,
+} from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
+import type { LoraConfig } from './architectures/lora-targets.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
-import { findNewEndToken } from './frozen-end-token.ts';
+import { trainsEndToken } from './end-token-row.ts';
+import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
@@ -166,7 +174,6 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     source: config.multimodal && adapterTensors ? withTextBackbone(source, adapterTensors) : source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
     ...((adapterStatesSize || isResizedByUser || tokensNeedRows) && { growsEmbeddings: true }),
-    trainableTokens,
     tokensNeedRows,
     newEndToken,
     ...(hasOwnStopTokens && { hasOwnStopTokens }),
@@ -174,7 +181,14 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;
-  return {
+  const builderFor =
+    (tokens: TrainableTokens): ModelBuilder['build'] =>
+    (tf, buildOptions) => {
+      files ??= packFiles();
+      const built = buildOptions?.labels === undefined ? config : withoutTask(config, options.config);
+      return buildModel(tf, built, { ...origin, trainableTokens: tokens, files }, buildOptions);
+    };
+  const model: PretrainedModel = {
     config: config.settings,
     isAdapter: adapter !== undefined,
     get tokenizer() {
@@ -182,12 +196,43 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     },
     imageTransforms: ({ augment = false } = {}) =>
       imageTransforms(name, readProcessor(), Number(config.settings['image_size']), augment),
-    build: (tf, buildOptions) => {
-      files ??= packFiles();
-      const built = buildOptions?.labels === undefined ? config : withoutTask(config, options.config);
-      return buildModel(tf, built, { ...origin, files }, buildOptions);
-    },
+    build: builderFor(trainableTokens),
   };
+  if (adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
+    const withRows = (ids: number[]) => builderFor(trainableTokensOf(config, trainableTokens, ids));
+    rowTrainers.set(model, { source, trainedIds: trainableTokens.head, withRows });
+  }
+  return model;
+}
+
+interface RowTrainer {
+  source: ModelLocation;
+  /** The tokens of `addedTokens`. */
+  trainedIds: readonly number[];
+  withRows: (tokenIds: number[]) => ModelBuilder['build'];
+}
+
+/** Has the models for which a new adapter can train single rows. It is no part of the public `PretrainedModel`. */
+const rowTrainers = new WeakMap<PretrainedModel, RowTrainer>();
+
+/**
+ * If a new adapter could not learn to end its answers, returns a `build` that also trains the rows of the chat
+ * template's markers, as `addedTokens` would. Otherwise `markers` is empty. See end-token-row.ts.
+ * @throws ProgramError or DataUnavailableError
+ */
+export async function withTrainedMarkers(
+  model: PretrainedModel,
+  { lora, hasChats }: { lora: LoraConfig | undefined; hasChats: boolean },
+): Promise<ModelBuilder & { markers: string[] }> {
+  const unchanged = { build: model.build, markers: [] };
+  const trainer = rowTrainers.get(model);
+  const freezesHead = lora !== undefined && ![lora.targetModules, lora.modulesToSave].flat().includes('lm_head');
+  const token = freezesHead ? findEndToken(model.tokenizer) : undefined;
+  if (trainer === undefined || token === undefined || trainer.trainedIds.includes(token.id)) return unchanged;
+  const { name, commit } = trainer.source;
+  const addedIds = [...sourceOf(model.tokenizer)!.added.keys()];
+  if (!(await trainsEndToken({ model: { name, commit }, endId: token.id, addedIds, hasChats }))) return unchanged;
+  return { build: trainer.withRows([...token.markers.keys()]), markers: [...token.markers.values()] };
 }
 
 /** Settings that describe a classifier's task. With a stale `problem_type`, a pipeline would not apply softmax. */

@@ -10,9 +10,9 @@ import type { LoraTargets } from './architectures/lora-targets.ts';
  * of the output head is then nearly equal to the rows of other unused tokens. LoRA freezes these rows, so the model
  * cannot learn to prefer the token, and does not stop after its answers.
  *
- * No file says which tokens a model was trained on. As a heuristic, a token counts as untrained if the model's
- * generation config does not list it. The tokenizer's EOS is no evidence, because the base model of Qwen2.5 was
- * published with `<|im_end|>` there.
+ * causal-lm trains such a row in a new adapter (end-token-row.ts). A job whose row stays frozen gets a warning if the
+ * model's generation config does not list the token. The tokenizer's EOS is no evidence, because the base model of
+ * Qwen2.5 was published with `<|im_end|>` there.
  */
 
 /** A token that ends the answers of a chat, but at which the pretrained model does not stop. */
@@ -34,20 +34,34 @@ export function findNewEndToken(
   stopTokenIds: readonly number[],
   addedTokens: readonly string[],
 ): NewEndToken | undefined {
-  const { chatTemplate, eosTokenId, missingEndMarkers = [], vocabSize } = tokenizer;
+  const { eosTokenId, missingEndMarkers = [] } = tokenizer;
+  const token = findEndToken(tokenizer);
+  if (token === undefined || stopTokenIds.includes(token.id)) return undefined;
+  const { id, text, markers } = token;
+  const isReplacement = id === eosTokenId && missingEndMarkers.some(({ replacement }) => replacement !== undefined);
+  return isReplacement ? undefined : { id, text, advisedTokens: [...new Set([...addedTokens, ...markers.values()])] };
+}
+
+export interface EndToken {
+  id: number;
+  text: string;
+  /** This token, followed by the template's other markers, by id. */
+  markers: ReadonlyMap<number, string>;
+}
+
+/** Finds the token with which the chat template ends an answer without tool calls. */
+export function findEndToken(tokenizer: Tokenizer): EndToken | undefined {
+  const { chatTemplate, vocabSize } = tokenizer;
   if (chatTemplate === undefined) return undefined;
   const id = endOfAnswers(chatTemplate, tokenizer);
-  if (id === undefined || stopTokenIds.includes(id)) return undefined;
-  const isReplacement = id === eosTokenId && missingEndMarkers.some(({ replacement }) => replacement !== undefined);
-  if (isReplacement) return undefined;
-
+  if (id === undefined) return undefined;
   const { added } = sourceOf(tokenizer)!;
   const text = added.get(id) ?? tokenizer.decode([id]);
   // A token without a row in the embedding is left out, because listing that token would enlarge the embedding.
-  const markers = [...added]
-    .filter(([markerId, marker]) => markerId < vocabSize && /^<.+>$/.test(marker) && chatTemplate.includes(marker))
-    .map(([, marker]) => marker);
-  return { id, text, advisedTokens: [...new Set([...addedTokens, text, ...markers])] };
+  const markers = [...added].filter(
+    ([markerId, marker]) => markerId < vocabSize && /^<.+>$/.test(marker) && chatTemplate.includes(marker),
+  );
+  return { id, text, markers: new Map([[id, text], ...markers]) };
 }
 
 function endOfAnswers(chatTemplate: string, tokenizer: Tokenizer): number | undefined {

@@ -117,7 +117,26 @@ const failureSchema = z.object({
   /** The code of the ProgramError that each rank throws if the failure is not retryable. */
   code: z.enum(['badWeights', 'volumeUnusable']),
 });
-const answerSchema = z.union([listingSchema, failureSchema]);
+
+/** Runs on rank 0, and returns JSON. An error is returned as the answer, so that every rank can report it. */
+export async function answerAboutWeights(compute: () => Promise<unknown>): Promise<string> {
+  try {
+    return JSON.stringify(await compute());
+  } catch (error) {
+    const isRetryable = error instanceof DataUnavailableError || isRetryableStorageError(error);
+    const code = error instanceof ProgramError && error.code === 'volumeUnusable' ? error.code : 'badWeights';
+    return JSON.stringify({ problem: (error as Error).message, isRetryable, code });
+  }
+}
+
+/** Parses the result of {@link answerAboutWeights}. Throws rank 0's error as ProgramError or DataUnavailableError. */
+export function parseAnswer<T>(text: string, schema: z.ZodType<T>): T {
+  const answer: unknown = JSON.parse(text);
+  const { data: failure } = failureSchema.safeParse(answer);
+  if (failure === undefined) return schema.parse(answer);
+  const { problem, isRetryable, code } = failure;
+  throw isRetryable ? new DataUnavailableError(problem, {}) : new ProgramError(code, problem);
+}
 
 export interface ListedWeights {
   /** The tensors' names, shapes and dtypes. Their values cannot be read. */
@@ -134,13 +153,7 @@ export interface ListedWeights {
 export async function listWeights(repository: Repository, kind: WeightsKind): Promise<ListedWeights | undefined> {
   const { name, commit } = repository.source;
   const text = await askRank0('listWeights', JSON.stringify({ name, commit, kind }));
-  if (text !== undefined) {
-    const answer = answerSchema.parse(JSON.parse(text));
-    if (!('problem' in answer)) return listedWeights(answer);
-    throw answer.isRetryable
-      ? new DataUnavailableError(answer.problem, {})
-      : new ProgramError(answer.code, answer.problem);
-  }
+  if (text !== undefined) return listedWeights(parseAnswer(text, listingSchema));
   try {
     return listedWeights(await readListing(repository.source, kind, async () => repository));
   } catch (error) {
@@ -151,16 +164,12 @@ export async function listWeights(repository: Repository, kind: WeightsKind): Pr
 
 export const parseListRequest = (request: string) => JSON.parse(request) as ModelLocation & { kind: WeightsKind };
 
-/** Answers {@link listWeights} on rank 0. Errors are returned as part of the answer, so every rank can report them. */
-export async function answerListWeights(request: string): Promise<string> {
-  try {
+/** Answers {@link listWeights} on rank 0. */
+export function answerListWeights(request: string): Promise<string> {
+  return answerAboutWeights(async () => {
     const { kind, ...location } = parseListRequest(request);
-    return JSON.stringify(await readListing(location, kind, () => openModelFiles(location.name, location.commit)));
-  } catch (error) {
-    const isRetryable = error instanceof DataUnavailableError || isRetryableStorageError(error);
-    const code = error instanceof ProgramError && error.code === 'volumeUnusable' ? error.code : 'badWeights';
-    return JSON.stringify({ problem: (error as Error).message, isRetryable, code });
-  }
+    return await readListing(location, kind, () => openModelFiles(location.name, location.commit));
+  });
 }
 
 function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
@@ -186,16 +195,29 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
   if (cached !== undefined) return cached;
 
   const repository = await open();
-  const openFile = async (name: string) =>
-    repository.openRemote?.(name) ?? (await new ModelFiles((await repository.fetch([name]))[0]!).open());
   const shards = await shardsOf(repository, kind);
-  const tensors = await readShards(shards, (name) => openShard(location, name, () => openFile(name)));
+  const tensors = await readShards(shards, (name) => openInPlace(repository, name));
   const listing: Listing = {
     tensors: tensors.map(({ file, name, dtype, shape }) => [file, name, dtype, [...shape]]),
     hasOwnHead: kind === 'model' && (await hasOwnHead(tensors, cache === undefined ? Infinity : rowsComparedOnHub)),
   };
   await cache?.addNote(note, JSON.stringify(listing));
   return listing;
+}
+
+/** Opens the tensors of one weight file. If the file is only on the Hub, they are read in ranges from there. */
+function openInPlace(repository: Repository, file: string): Promise<FileTensor[]> {
+  const open = async () =>
+    repository.openRemote?.(file) ?? (await new ModelFiles((await repository.fetch([file]))[0]!).open());
+  return openShard(repository.source, file, open);
+}
+
+/** Opens a language model's output head, which may be its embedding, without downloading it. */
+export async function openOutputHead(repository: Repository): Promise<FileTensor | undefined> {
+  const { tensors } = listedWeights(await readListing(repository.source, 'model', async () => repository));
+  const { head, embedding } = tablesAmong(tensors);
+  const table = head ?? embedding;
+  return table && (await openInPlace(repository, table.file)).find(({ name }) => name === table.name);
 }
 
 /**
@@ -205,10 +227,15 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
  */
 const rowsComparedOnHub = 512;
 
-async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Promise<boolean> {
+function tablesAmong(tensors: readonly FileTensor[]): Record<'head' | 'embedding', FileTensor | undefined> {
   const outsideLayers = tensors.filter(({ name, dtype }) => isFloatType(dtype) && !/\.\d+\./.test(name));
   const head = outsideLayers.findLast(({ name }) => /(^|\.)lm_head\.weight$/.test(name));
   const embedding = outsideLayers.findLast(({ name }) => /(^|\.)(embed_tokens|wte)\.weight$/.test(name));
+  return { head, embedding };
+}
+
+async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Promise<boolean> {
+  const { head, embedding } = tablesAmong(tensors);
   return head !== undefined && embedding !== undefined && !(await haveEqualValues(head, embedding, lastRows));
 }
 

@@ -26,6 +26,7 @@ export class EarlyBuild {
       pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
       describeFolder: async (name) => await (await attached).describeFolder(name),
       listWeights: async (request) => await (await attached).listWeights(request),
+      trainsEndToken: async (request) => await (await attached).trainsEndToken(request),
       awaitTokens: async (id) => await (await attached).awaitTokens(id),
       fetchTokens: async (id, folder) => await (await attached).fetchTokens(id, folder),
       offerTokens: async (id, folder) => await (await attached).offerTokens(id, folder),

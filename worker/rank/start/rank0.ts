@@ -4,10 +4,11 @@ import type { Question } from '../../membership/channel.ts';
 import type { Answer } from '../../membership/coordinator.ts';
 import type { Member } from '../../membership/member.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
+import { answerEndToken } from '../../models/hugging-face/end-token-row.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
 import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
-import { openPinnedRevisions } from '../state/restore.ts';
+import { openPinnedRevisions, savedTokenRows } from '../state/restore.ts';
 import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import type { JobTokens } from './tokens.ts';
@@ -22,12 +23,15 @@ export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
   const describe = async (name: string) => JSON.stringify(await describeFolder(name, earlierModelRequest(attempt)));
+  const trainsEndToken = async (request: string) =>
+    await answerEndToken(request, await failure.race(savedTokenRows(attempt)));
   const [address] = config.replacement?.survivors ?? [];
   const survivor = address === undefined ? undefined : new RecoveryPeer(address, retained.credentials);
   return {
     pinRevision: (revision, proposed) => failure.race(pinRevision(revision, proposed)),
     describeFolder: answeredOnce(describe),
     listWeights: answeredOnce(answerListWeights),
+    trainsEndToken: answeredOnce(trainsEndToken),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
   };
 }
@@ -52,6 +56,8 @@ export function answersOf(
         return text(await rank0.describeFolder(value));
       case 'weights':
         return text(await rank0.listWeights(value));
+      case 'endToken':
+        return text(await rank0.trainsEndToken(value));
       case 'tokens':
         return (await tokens.read(value)) ?? [];
     }
@@ -77,6 +83,7 @@ export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
     pinRevision: async (name, commit) => (await ask({ $case: 'revision', value: { name, commit } })) || undefined,
     describeFolder: (value) => ask({ $case: 'folder', value }),
     listWeights: (value) => ask({ $case: 'weights', value }),
+    trainsEndToken: (value) => ask({ $case: 'endToken', value }),
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }

@@ -9,6 +9,7 @@ import { type JobIdentity, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
 import { awaitedUid, earlierJob, isNamedBy, isUid, readJob } from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
+import { findCheckpoints } from '../../checkpoint/read.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
@@ -96,6 +97,20 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   const withUid = isUid(name) ? await readJob(jobDirectory({ directory, jobUid: name }), storage) : undefined;
   const earlier = withUid ?? (await earlierJob(directory, { ...job, name }, storage));
   return earlier?.namespace === job.namespace ? { directory, uid: earlier.uid } : undefined;
+}
+
+/**
+ * The tokens whose single rows are trained in the checkpoint from which the job will resume. Undefined if the job has
+ * no checkpoint to resume from. Throws StorageError.
+ */
+export async function savedTokenRows(context: Context): Promise<number[] | undefined> {
+  const latestLayoutOf = async (job: { directory: string; uid: string } | undefined) => {
+    const found = job ? await findCheckpoints({ directory: job.directory, jobUid: job.uid }, jobStorage(context)) : [];
+    return found.toSorted((a, b) => b.step - a.step).find(({ layout }) => layout !== undefined)?.layout;
+  };
+  const own = { directory: checkpointDirectory(context), uid: context.config.job.uid };
+  const layout = (await latestLayoutOf(own)) ?? (await latestLayoutOf(await findResumedJob(context)));
+  return layout?.model?.pretrained?.weights.flatMap(({ tokenIds = [] }) => tokenIds);
 }
 
 export interface Resumed {
