@@ -198,7 +198,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       imageTransforms(name, readProcessor(), Number(config.settings['image_size']), augment),
     build: builderFor(trainableTokens),
   };
-  if (adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
+  if (hasTokenizer && adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
     const withRows = (ids: number[]) => builderFor(trainableTokensOf(config, trainableTokens, ids));
     rowTrainers.set(model, { source, trainedIds: trainableTokens.head, withRows });
   }
@@ -227,8 +227,9 @@ export async function withTrainedMarkers(
   const unchanged = { build: model.build, markers: [] };
   const trainer = rowTrainers.get(model);
   const freezesHead = lora !== undefined && ![lora.targetModules, lora.modulesToSave].flat().includes('lm_head');
-  const token = freezesHead ? findEndToken(model.tokenizer) : undefined;
-  if (trainer === undefined || token === undefined || trainer.trainedIds.includes(token.id)) return unchanged;
+  if (trainer === undefined || !freezesHead) return unchanged;
+  const token = findEndToken(model.tokenizer);
+  if (token === undefined || trainer.trainedIds.includes(token.id)) return unchanged;
   const { name, commit } = trainer.source;
   const addedIds = [...sourceOf(model.tokenizer)!.added.keys()];
   if (!(await trainsEndToken({ model: { name, commit }, endId: token.id, addedIds, hasChats }))) return unchanged;
