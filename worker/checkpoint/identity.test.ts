@@ -85,7 +85,11 @@ describe('planResume', () => {
   it('accepts values that are unknown', () => {
     const now = job({}, { aspects: { tokenizer: 'a', labels: '' } });
     for (const aspects of [{}, { tokenizer: '', labels: 'c' }])
-      assert.deepEqual(planResume(job({}, { aspects }), now, { step: 5 }, false), { warnings: [], decayShift: 0 });
+      assert.deepEqual(planResume(job({}, { aspects }), now, { step: 5 }, false), {
+        warnings: [],
+        decayShift: 0,
+        hasOtherTrainingData: false,
+      });
   });
 
   it('continues a decay from the same rate to the same end, whenever the batch size changes', () => {
