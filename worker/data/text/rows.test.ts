@@ -134,6 +134,11 @@ describe('the rows of an odd file', () => {
     assert.deepEqual((await read('a.CSV.GZ', gzipSync('a\nb'))).values, [{ a: 'b' }]);
   });
 
+  it('leave out the lines of a CSV file that have only spaces and commas', async () => {
+    const { values, skipped } = await read('a.csv', ',\na,b\n  \n1,2\n,\n');
+    assert.deepEqual([values, skipped], [[{ a: '1', b: '2' }], []]);
+  });
+
   it('are refused in a Git LFS pointer of any format', async () => {
     const pointer = `version https://git-lfs.github.com/spec/v1\noid sha256:${'ab'.repeat(32)}\nsize 12345\n`;
     for (const name of ['a.txt', 'a.csv', 'a.jsonl.gz', 'a.parquet'])

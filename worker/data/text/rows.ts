@@ -223,6 +223,8 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
     const position = `line ${firstLine}`;
     const bytes = endByte - startByte;
     startByte = endByte;
+    // Spreadsheets write an empty row as its commas.
+    if (cells.every((cell) => /^[ \t]*$/.test(cell))) continue;
     try {
       if (header === undefined) header = columnNames(cells.map(decodeCell));
       else if (cells.length !== header.length)
