@@ -16,6 +16,18 @@ LENGTH = 4
 UNITS = 3
 
 
+# Keras 3.16 loses a mask in three places where Keras 2 and TensorFlow.js keep it: after an RNN that returns sequences,
+# after TimeDistributed, and in an RNN that gets an initial state. The next two definitions restore it.
+def passing_masks(layer):
+    layer.supports_masking = True
+    return layer
+
+
+class Decoder(layers.SimpleRNN):
+    def call(self, sequences, initial_state=None, sequences_mask=None, training=False):
+        return super().call(sequences, initial_state=initial_state, mask=sequences_mask, training=training)
+
+
 def build(wiring, weights):
     inputs = {
         "question": keras.Input((LENGTH,), dtype="int32"),
@@ -38,18 +50,18 @@ def build(wiring, weights):
         "nestedEmbedding": lambda x: nested(own(layers.Embedding(6, UNITS, mask_zero=True)), x),
         "masking": lambda x: layers.Masking()(x),
         "dense": lambda x: own(layers.Dense(UNITS, activation="tanh"))(x),
-        "eachStep": lambda x: own(layers.TimeDistributed(layers.Dense(UNITS)))(x),
+        "eachStep": lambda x: own(passing_masks(layers.TimeDistributed(layers.Dense(UNITS))))(x),
         "normalization": lambda x: own(layers.BatchNormalization(momentum=0.5, epsilon=0.1))(x),
-        "lstm": lambda x: own(layers.LSTM(UNITS, return_sequences=True))(x),
-        "nestedLstm": lambda x: nested(own(layers.LSTM(UNITS, return_sequences=True)), x),
+        "lstm": lambda x: own(passing_masks(layers.LSTM(UNITS, return_sequences=True)))(x),
+        "nestedLstm": lambda x: nested(own(passing_masks(layers.LSTM(UNITS, return_sequences=True))), x),
         "residual": lambda x: layers.Add()([x, own(layers.Dense(UNITS))(x)]),
         "convolution": lambda x: own(layers.Conv1D(UNITS, 3, padding="same"))(x),
         "repeat": lambda x: layers.RepeatVector(LENGTH)(x),
         "lastState": lambda x: own(layers.LSTM(UNITS))(x),
         "bothWays": lambda x: own(layers.Bidirectional(layers.LSTM(UNITS), merge_mode="sum"))(x),
-        "decoder": lambda x, state: own(layers.SimpleRNN(UNITS))(x, initial_state=[state]),
+        "decoder": lambda x, state: own(Decoder(UNITS))(x, initial_state=[state]),
         "average": lambda x: layers.GlobalAveragePooling1D()(x),
-        "maximum": lambda x: layers.GlobalMaxPooling1D()(x),
+        "flat": lambda x: own(layers.Dense(UNITS))(layers.Flatten()(x)),
     }
     for step in wiring:
         name = step["name"]

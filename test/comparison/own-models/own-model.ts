@@ -28,9 +28,6 @@ export function filled(model: LayersModel): LayersModel {
   return model;
 }
 
-export const weightValues = (model: LayersModel) =>
-  layerTree(model).weights.flatMap(({ variable }) => [...variable.read().dataSync()]);
-
 export function assertClose(actual: ArrayLike<number>, expected: ArrayLike<number>, what = '', tolerance = 1e-5): void {
   assert.equal(actual.length, expected.length, what);
   const error = Math.max(0, ...Array.from(actual, (value, at) => Math.abs(value - expected[at]!)));

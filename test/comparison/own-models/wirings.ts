@@ -40,11 +40,11 @@ const builders = {
   decoder: (name, x, state) =>
     tf.layers.simpleRNN({ name, units }).apply(x, { initialState: [state] }) as SymbolicTensor,
   average: (name, x) => chain(x, tf.layers.globalAveragePooling1d({ name })),
-  maximum: (name, x) => chain(x, tf.layers.globalMaxPooling1d({ name })),
+  flat: (name, x) => chain(x, tf.layers.flatten(), tf.layers.dense({ name, units })),
 } satisfies Record<string, Builder>;
 
 const ofSequences = ['dense', 'eachStep', 'normalization', 'lstm', 'nestedLstm', 'residual', 'convolution'] as const;
-const reductions = ['lastState', 'bothWays', 'average', 'maximum'] as const;
+const reductions = ['lastState', 'bothWays', 'average', 'flat'] as const;
 
 /** Draws a network over two padded texts and a series, in which every step leads to the output. */
 export function drawWiring(seed: number): Step[] {

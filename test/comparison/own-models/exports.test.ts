@@ -1,0 +1,229 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { type LayersModel, type SymbolicTensor, type Tensor, tf } from '../../../worker/engine/tf.ts';
+import type { Layer } from '../../../worker/graph/layers.ts';
+import {
+  assertClose,
+  assertPredictsAsValidated,
+  batchSize,
+  chain,
+  first,
+  inputsOf,
+  trainOwn,
+  waves,
+} from './own-model.ts';
+import { drawWiring, modelOf, batch as wiringBatch } from './wirings.ts';
+
+const rows = { x: waves(4 * batchSize), y: waves(batchSize, 1) };
+const around = (...layers: Layer[]) =>
+  tf.sequential({ layers: [tf.layers.dense({ inputShape: [4], units: 4 }), ...layers, tf.layers.dense({ units: 1 })] });
+
+/** Predicts with each export. With `unmarked`, it loads a HayateModel as if it were an ordinary model. */
+const plainScript = `
+import { readFileSync } from 'node:fs';
+import '@tensorflow/tfjs-backend-cpu';
+import * as tf from '@tensorflow/tfjs-core';
+import { loadLayersModel } from '@tensorflow/tfjs-layers';
+
+async function predict({ modelTopology, weightSpecs, weights, inputs }, className) {
+  const weightData = Float32Array.from(weights).buffer;
+  try {
+    const artifacts = { modelTopology: { ...modelTopology, class_name: className }, weightSpecs, weightData };
+    const model = await loadLayersModel(tf.io.fromMemory(artifacts));
+    return [...model.predict(inputs.map(({ values, dtype }) => tf.tensor(values, undefined, dtype))).dataSync()];
+  } catch (error) {
+    return error.message;
+  }
+}
+const results = [];
+for (const each of JSON.parse(readFileSync(0, 'utf8'))) {
+  const { class_name: className } = each.modelTopology;
+  results.push({ saved: await predict(each, className), unmarked: await predict(each, className.replace('Hayate', '')) });
+}
+console.log(JSON.stringify(results));`;
+
+function predictInPlain(runs: Awaited<ReturnType<typeof trainOwn>>[], batch: Parameters<typeof inputsOf>[1]) {
+  const exports = runs.map(({ artifacts, weights, exported }) => {
+    const inputs = inputsOf(exported, batch).map((input) => ({ values: input.arraySync(), dtype: input.dtype }));
+    return { ...artifacts, weights, inputs };
+  });
+  const options = {
+    input: JSON.stringify(exports),
+    encoding: 'utf8',
+    stdio: 'pipe',
+    cwd: import.meta.dirname,
+  } as const;
+  const output = execFileSync(process.execPath, ['--input-type=module', '--eval', plainScript], options);
+  return JSON.parse(output) as Record<'saved' | 'unmarked', number[] | string>[];
+}
+
+describe('An export in plain TensorFlow.js', () => {
+  it('predicts what the job validated, or does not load, for random wirings with masks', async () => {
+    const seeds = Array.from({ length: 8 }, (_, seed) => seed);
+    const runs = await Array.fromAsync(seeds, (seed) => trainOwn(() => modelOf(drawWiring(seed)), wiringBatch));
+    predictInPlain(runs, wiringBatch).forEach(({ saved, unmarked }, at) => {
+      const run = runs[at]!;
+      assertPredictsAsValidated(run, wiringBatch);
+      if (!run.needsHayate) return assertClose(saved as number[], run.predictions);
+      assert.match(saved as string, /^Unknown layer: HayateModel/);
+      if (typeof unmarked !== 'string') assert.throws(() => assertClose(unmarked, run.predictions), `seed ${at}`);
+    });
+  });
+
+  it('loads if it has masks or penalties that make no difference there', async () => {
+    const texts = { x: wiringBatch.x.question, y: wiringBatch.y };
+    const activityRegularizer = tf.regularizers.l1({ l1: 0.1 });
+    const run = await trainOwn(() => {
+      const layers = [
+        tf.layers.embedding({ inputLength: 4, inputDim: 6, outputDim: 3, maskZero: true, activityRegularizer }),
+        tf.layers.bidirectional({ layer: tf.layers.lstm({ units: 2, returnSequences: true }) }),
+        tf.layers.dropout({ rate: 0.1 }),
+        tf.layers.gru({ units: 2 }),
+        tf.layers.dense({ units: 1 }),
+      ];
+      return tf.sequential({ layers });
+    }, texts);
+    assertClose(predictInPlain([run], texts)[0]!.saved as number[], run.predictions);
+  });
+
+  it('does not load if a normalization is not over the last axis', async () => {
+    const layers = () => [
+      tf.layers.reshape({ targetShape: [2, 2] }),
+      tf.layers.batchNormalization({ axis: 1, momentum: 0.1 }),
+    ];
+    const run = await trainOwn(() => around(...layers(), tf.layers.flatten()), rows);
+    assertPredictsAsValidated(run, rows);
+    assert.match(predictInPlain([run], rows)[0]!.saved as string, /^Unknown layer: HayateSequential/);
+  });
+});
+
+describe('A custom layer', () => {
+  class Scale extends tf.layers.Layer {
+    static className = 'OwnScale';
+    factor: number;
+    constructor(settings: { factor?: number }) {
+      super(settings as object);
+      this.factor = settings.factor ?? 1;
+    }
+    override call(inputs: unknown) {
+      return tf.mul(first(inputs), this.factor);
+    }
+  }
+  const refusal = (create: () => Layer, pattern: RegExp) =>
+    assert.rejects(
+      trainOwn(() => around(create()), rows),
+      pattern,
+    );
+
+  it('is refused if its config lacks a setting, and follows the advice', async () => {
+    await refusal(
+      () => new Scale({ factor: 3 }),
+      /rebuilding OwnScale from its config makes it compute .* getConfig\(\)/,
+    );
+    class Complete extends Scale {
+      static override className = 'Complete';
+      override getConfig() {
+        return { ...super.getConfig(), factor: this.factor };
+      }
+    }
+    tf.serialization.registerClass(Complete);
+    const run = await trainOwn(() => around(new Complete({ factor: 0.5 })), rows);
+    assertPredictsAsValidated(run, rows);
+    assert.equal(run.needsHayate, false);
+  });
+
+  it('is refused if its config gives it other weights, or does not build it', async () => {
+    class Wide extends Scale {
+      static override className = 'Wide';
+      override build() {
+        this.addWeight('unused', [this.factor], 'float32', tf.initializers.zeros());
+      }
+    }
+    await refusal(() => new Wide({ factor: 3 }), /rebuilding Wide from its config gives it other weights/);
+    class Positional extends Scale {
+      static override className = 'Positional';
+      constructor(factors: number[]) {
+        super({ factor: factors.reduce((a, b) => a * b) });
+      }
+    }
+    await refusal(() => new Positional([2]), /rebuilding Positional from its config fails: .*one object of settings/);
+  });
+
+  it('is refused if it draws a tensor that is no weight while it is built', async () => {
+    class Projection extends tf.layers.Layer {
+      static className = 'Projection';
+      matrix = tf.randomNormal([4, 4]);
+      override call(inputs: unknown) {
+        return tf.matMul(first(inputs), this.matrix);
+      }
+    }
+    await refusal(() => new Projection({}), /rebuilding Projection .* this\.addWeight for random tensors/);
+  });
+
+  it('is refused without a className of its own', async () => {
+    class Nameless extends tf.layers.Layer {}
+    class Heir extends Scale {}
+    await refusal(() => new Nameless({}), /add static className = 'Nameless'/);
+    await refusal(() => new Heir({}), /add static className = 'Heir'/);
+  });
+
+  it('survives being saved again by an app, with its inner weights', async () => {
+    class Block extends tf.layers.Layer {
+      static className = 'OwnBlock';
+      parts = [
+        tf.layers.dense({ units: 4 }),
+        tf.layers.batchNormalization({ momentum: 0.5 }),
+        tf.layers.dense({ units: 4 }),
+      ];
+      override build(shape: number[]) {
+        for (const part of this.parts) part.build(shape);
+      }
+      override call(inputs: unknown) {
+        return this.parts.reduce((x, part) => part.apply(x) as Tensor, first(inputs));
+      }
+    }
+    tf.serialization.registerClass(Block);
+    const { exported, predictions } = await trainOwn(() => around(new Block({})), rows);
+    assert.equal(exported.weights.length, 12);
+    let again: LayersModel | undefined;
+    await exported.save(
+      tf.io.withSaveHandler(async (artifacts) => {
+        again = await tf.loadLayersModel(tf.io.fromMemory(artifacts));
+        return { modelArtifactsInfo: tf.io.getModelArtifactsInfoForJSON(artifacts) };
+      }),
+    );
+    assertClose((again!.predict(inputsOf(exported, rows)) as Tensor).dataSync(), predictions);
+  });
+});
+
+describe('A new layer on a loaded export', () => {
+  const heads: Record<string, (base: LayersModel) => LayersModel> = {
+    'in a sequential model': (base) =>
+      tf.sequential({ layers: [base, tf.layers.dense({ units: 2 }), tf.layers.dense({ units: 1 })] }),
+    'on an inner output': (base) => {
+      const features = base.layers[0]!.output as SymbolicTensor;
+      return tf.model({
+        inputs: base.inputs,
+        outputs: chain(features, tf.layers.dense({ units: 2 }), tf.layers.dense({ units: 1 })),
+      });
+    },
+  };
+  for (const [where, addHead] of Object.entries(heads)) {
+    it(`needs no name ${where}`, async () => {
+      const run = await trainOwn(async (t) => {
+        // An export from another process has the names that this process generates next.
+        const next = Number(/\d+$/.exec(t.layers.dense({ units: 1 }).name)![0]) + 1;
+        const layers = [0, 1].map((at) =>
+          t.layers.dense({ name: `dense_Dense${next + at}`, inputShape: [4], units: 4 }),
+        );
+        const modelTopology = t.sequential({ layers }).toJSON(undefined, false) as object;
+        return addHead(await t.loadLayersModel(t.io.fromMemory({ modelTopology })));
+      }, rows);
+      assertPredictsAsValidated(run, rows);
+      assert.ok(
+        run.names.every((name) => /^dense\d\//.test(name)),
+        run.names.join(),
+      );
+    });
+  }
+});
