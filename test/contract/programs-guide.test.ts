@@ -11,7 +11,7 @@ import { parseParameters } from '../../worker/program/parameters.ts';
 import { train } from '../comparison/train.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../deploy/examples');
-const guide = ['programs.md', 'data.md']
+const guide = ['programs.md', 'data.md', 'own-layers.md']
   .map((file) => readFileSync(path.resolve(import.meta.dirname, '../../docs/guides', file), 'utf8'))
   .join('\n');
 const [fullProgram = '', ...parts] = [...guide.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, body]) => body as string);
@@ -22,6 +22,7 @@ const withPart = (part: string) => `
   import program from './whole.ts';
   import { applyLayers, csvDataset, defineTraining, imageFolder, transforms } from 'hayate';
   import { multiHeadAttention, rmsNormalization, tiedOutputHead } from 'hayate';
+  import type { Layer, Tensor } from 'hayate';
   export default defineTraining({ ...program, ${part} });`;
 
 describe('The guide to training programs', () => {
