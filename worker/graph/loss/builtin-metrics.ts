@@ -67,7 +67,7 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
   }
 }
 
-/** Only a built-in loss or a final activation says how to read an output. Throws {@link GraphError} if it is unclear. */
+/** Only a built-in loss or a final activation says how to read an output. Throws {@link GraphError} without one. */
 function checkCustomLossOutput(metric: MetricName, input: MetricInput): void {
   const { term, endsWithSigmoid, endsWithSoftmax, mask } = input;
   if (typeof term?.fn === 'string') return;

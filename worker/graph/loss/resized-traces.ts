@@ -1,4 +1,4 @@
-/** Traces a custom loss or metric alone, with other batch sizes, to learn which axes of its tensors hold the samples. */
+/** Traces a custom loss or metric alone, with other batch sizes, to learn which axes hold the samples. */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
 import { override } from '../../engine/override.ts';
 import type { DType } from '../../engine/tensor.ts';
