@@ -1,18 +1,18 @@
-import { readFileSync } from 'node:fs';
 import { pino } from 'pino';
 import { type LeaseFlags, readFlags, usage } from './flags.ts';
 import { serveHealth } from './health.ts';
 import { type ControllerSettings, jobController } from './job-controller.ts';
 import { KubeClient } from './kube/client.ts';
 import { type Clock, systemClock } from './kube/clock.ts';
+import { clusterAccess, serviceAccountAccess } from './kube/kubeconfig.ts';
 import { type RateLimit, RateLimiter } from './kube/rate-limiter.ts';
 import { Leadership } from './leadership.ts';
 import { OperatorMetrics } from './metrics.ts';
 import { type Log, Problems } from './problems.ts';
 
 export interface OperatorOptions extends ControllerSettings {
-  /** Kubeconfig contents. Defaults to the pod's service account. */
-  kubeconfig?: string | undefined;
+  /** Kubeconfig contents. */
+  kubeconfig: string;
   /** The lease for leader election. Omit this option only if the operator has a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
@@ -116,9 +116,13 @@ async function main(argv: string[], env: NodeJS.ProcessEnv): Promise<void> {
       stopping.abort();
     });
   }
+  // A kubeconfig that is missing must be an error, and not a reason to use the service account.
+  const outsidePod = { ...process.env, KUBECONFIG: kubeconfigFile, KUBERNETES_SERVICE_HOST: undefined };
+  const access =
+    kubeconfigFile === undefined ? serviceAccountAccess(process.env) : clusterAccess(outsidePod, undefined);
   const operator = await startOperator({
     ...settings,
-    kubeconfig: kubeconfigFile === undefined ? undefined : readFileSync(kubeconfigFile, 'utf8'),
+    kubeconfig: access.kubeconfig,
     log,
     signal: stopping.signal,
     onLost: () => {

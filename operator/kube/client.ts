@@ -44,8 +44,8 @@ export interface DeleteOptions {
 }
 
 export interface ClientOptions {
-  /** Kubeconfig contents. If undefined, the pod's service account is used. */
-  kubeconfig: string | undefined;
+  /** Kubeconfig contents, as `clusterAccess` returns them. */
+  kubeconfig: string;
   clock: Clock;
   /** Returns a number in [0, 1) for retry jitter. */
   random: () => number;
@@ -296,6 +296,8 @@ export class KubeClient {
     }
     try {
       const { tls, headers } = await this.login.credentials(options.signal);
+      // The lease may have expired during the login.
+      this.#assertAllowed(method, path);
       // Start the timeout after the login, which has its own. A slow plugin is then not mistaken for a slow server.
       const timeout = options.timeoutMs === undefined ? undefined : AbortSignal.timeout(options.timeoutMs);
       const response = await request(url, {

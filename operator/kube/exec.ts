@@ -24,29 +24,28 @@ export async function execInPod(
   { timeoutMs = 120_000, signal }: { timeoutMs?: number; signal?: AbortSignal } = {},
 ): Promise<Buffer> {
   signal?.throwIfAborted();
-  const config = await webSocketConfig(login, timeoutMs, signal);
   const out: Buffer[] = [];
   const err: Buffer[] = [];
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   const failed = (why: string) => reject(new ExecError(`${command[0]} in pod ${pod.name} failed: ${why}`));
-  const connecting = new Exec(config)
-    .exec(
-      pod.namespace,
-      pod.name,
-      pod.container,
-      [...command],
-      sink((chunk) => out.push(chunk)),
-      sink((chunk) => err.push(chunk)),
-      null,
-      false,
-      (status) => {
+  const connect = async () => {
+    const config = await webSocketConfig(login, timeoutMs, signal);
+    const [stdout, stderr] = [out, err].map((chunks) => sink((chunk) => chunks.push(chunk))) as [Writable, Writable];
+    return await new Exec(config)
+      .exec(pod.namespace, pod.name, pod.container, [...command], stdout, stderr, null, false, (status) => {
         if (status.status === 'Success') resolve();
         else failed(Buffer.concat(err).toString('utf8').trim() || (status.message ?? 'unknown reason'));
-      },
-    )
-    .catch((error: unknown) => {
-      throw new ExecError(`cannot exec in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
-    });
+      })
+      .catch((error: unknown) => {
+        throw new ExecError(`cannot exec in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
+      });
+  };
+  // An export can outlast a credential that states no expiry, and a single rejected read would fail the export.
+  const connecting = connect().catch((error: unknown) => {
+    if (!(error instanceof ExecError && error.message.endsWith('server response: 401'))) throw error;
+    login.invalidate();
+    return connect();
+  });
   const socket = await unlessAborted(connecting, signal);
   socket.on('close', () => failed('the connection to the pod was lost'));
   const idle = setTimeout(() => {
@@ -65,8 +64,6 @@ export async function execInPod(
 
 /** Returns a KubeConfig with which the library's WebSocket has the same credentials and proxy as any other request. */
 async function webSocketConfig(login: Login, timeoutMs: number, signal: AbortSignal | undefined): Promise<KubeConfig> {
-  // An export can outlast a token or a certificate, and a single rejected read would fail the export.
-  login.discardOldOutput();
   const { tls, headers } = await login.credentials(signal);
   const { server, proxyUrl } = login.cluster;
   const createConnection = (_: unknown, callback: (error: Error | null, socket?: Socket) => void) =>

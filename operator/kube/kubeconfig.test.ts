@@ -2,10 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { KubeClient } from './client.ts';
-import { systemClock } from './clock.ts';
-import { clusterAccess, KubeconfigError } from './kubeconfig.ts';
-import { TestApi } from './testing/test-api.ts';
+import { clusterAccess, KubeconfigError, serviceAccountAccess } from './kubeconfig.ts';
 
 describe('clusterAccess', () => {
   let directory: string;
@@ -40,25 +37,27 @@ describe('clusterAccess', () => {
     assert.equal(clusterAccess(env, 'b').server, 'http://b');
   });
 
-  it('authenticates with an exec plugin, like kubectl', async () => {
-    const api = new TestApi();
-    const [server = ''] = /http:[^"'\s]+/.exec(await api.listen()) ?? [];
-    const seen: unknown[] = [];
-    api.fault = (_, response) => {
-      seen.push(response.req.headers.authorization);
-      return false;
+  it('uses the proxy of the environment as kubectl does', () => {
+    const proxyOf = (server: string, env: object) => {
+      const { kubeconfig } = clusterAccess({ KUBECONFIG: write('a', server), ...env }, undefined);
+      return JSON.parse(kubeconfig).clusters[0].cluster['proxy-url'];
     };
-    const status = { apiVersion: 'client.authentication.k8s.io/v1', kind: 'ExecCredential', status: { token: 't1' } };
-    const exec = { apiVersion: status.apiVersion, command: 'echo', args: [JSON.stringify(status)] };
-    const { kubeconfig } = clusterAccess({ KUBECONFIG: write('a', server, { exec }) }, undefined);
-    const client = new KubeClient({ kubeconfig, clock: systemClock, random: () => 0 });
-    try {
-      await client.list({ group: '', version: 'v1', plural: 'things' }, { namespace: 'n' });
-      assert.deepEqual(seen, ['Bearer t1']);
-    } finally {
-      await client.close();
-      await api.close();
-    }
+    const env = { HTTPS_PROXY: 'upper:1', https_proxy: 'lower:1', HTTP_PROXY: 'socks5://plain:1' };
+    assert.equal(proxyOf('https://api.lab.test', env), 'http://upper:1');
+    assert.equal(proxyOf('http://api.lab.test', env), 'socks5://plain:1');
+    for (const loopback of ['localhost', '127.0.0.1', '127.1.2.3', '[::1]'])
+      assert.equal(proxyOf(`https://${loopback}:6443`, env), undefined, loopback);
+    for (const NO_PROXY of ['*', 'other, lab.test', '.lab.test', 'api.lab.test:443'])
+      assert.equal(proxyOf('https://api.lab.test', { ...env, NO_PROXY }), undefined, NO_PROXY);
+    for (const NO_PROXY of ['.api.lab.test', 'ab.test', 'api.lab.test:80'])
+      assert.equal(proxyOf('https://api.lab.test', { ...env, NO_PROXY }), 'http://upper:1', NO_PROXY);
+    assert.equal(proxyOf('https://10.1.2.3', { ...env, no_proxy: '10.0.0.0/8' }), undefined);
+
+    const file = write('a', 'https://api.lab.test');
+    writeFileSync(file, readFileSync(file, 'utf8').replace('"server"', '"proxy-url":"http://stated:1","server"'));
+    assert.match(clusterAccess({ KUBECONFIG: file, ...env, NO_PROXY: '*' }, undefined).kubeconfig, /stated:1/);
+    const pod = { ...env, KUBERNETES_SERVICE_HOST: '10.0.0.1', KUBERNETES_SERVICE_PORT: '443' };
+    assert.doesNotMatch(serviceAccountAccess(pod, directory).kubeconfig, /proxy/);
   });
 
   it('ignores empty files, and incomplete entries that the context does not use', () => {

@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { isIPv6 } from 'node:net';
 import { homedir } from 'node:os';
 import path from 'node:path';
+import { hostOf, isInRanges, matchesNoProxy } from '@hayate/crds/no-proxy.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { parseAllDocuments } from 'yaml';
 
@@ -18,8 +19,8 @@ export interface ClusterAccess {
   cluster: string | undefined;
   server: string;
   namespace: string | undefined;
-  /** Whether `HTTPS_PROXY` is set, and the cluster has no `proxy-url`. kubectl would use that variable. */
-  ignoresHttpsProxy: boolean;
+  /** Set if the cluster is reached through the proxy in this variable, such as `HTTPS_PROXY`. */
+  proxyVariable?: string;
 }
 
 /** There is no usable kubeconfig; the message says what to do. */
@@ -66,25 +67,61 @@ export function clusterAccess(
   const server = textOf(cluster['server']);
   if (server === undefined || !/^https?:/.test(URL.parse(server)?.protocol ?? ''))
     throw new KubeconfigError(`cluster ${clusterName} in ${where} needs a server such as https://HOST:PORT`);
-  const proxyUrl = textOf(cluster['proxy-url']);
+  const statedProxy = textOf(cluster['proxy-url']);
+  const { url: proxyUrl, source } =
+    statedProxy === undefined
+      ? proxyOfEnvironment(new URL(server), env)
+      : { url: statedProxy, source: `the proxy-url of cluster ${clusterName} in ${where}` };
   // The message omits the URL, because the URL may contain a password.
   if (proxyUrl !== undefined && !proxyProtocols.includes(URL.parse(proxyUrl)?.protocol ?? ''))
-    throw new KubeconfigError(`the proxy-url of cluster ${clusterName} in ${where} is no http, https or socks5 URL`);
+    throw new KubeconfigError(`${source} is no http, https or socks5 URL`);
   const user = entriesOf(files, 'user').get(textOf(context['user']) ?? '') ?? {};
   return {
-    kubeconfig: kubeconfigOf(cluster, user),
+    kubeconfig: kubeconfigOf({ ...cluster, 'proxy-url': proxyUrl }, user),
     context: selected,
     cluster: clusterName,
     server,
     namespace: textOf(context['namespace']),
-    ignoresHttpsProxy: proxyUrl === undefined && Boolean(env['HTTPS_PROXY'] || env['https_proxy']),
+    ...(statedProxy === undefined && proxyUrl !== undefined && { proxyVariable: source }),
   };
 }
 
-/** Returns the `tokenFile` of a user. @kubernetes/client-node drops that field when it loads a kubeconfig. */
+/** Source: the package `httpproxy` of Go, which kubectl uses. Unlike in curl, the uppercase variable comes first. */
+function proxyOfEnvironment(server: URL, env: Env): { url: string | undefined; source: string } {
+  const variable = (name: string) => (env[name] || env[name.toLowerCase()] || '').trim();
+  const source = server.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY';
+  const host = hostOf(server);
+  const isLoopback = host === 'localhost' || isInRanges(host, ['127.0.0.0/8', '::1']);
+  const entries = variable('NO_PROXY')
+    .toLowerCase()
+    .split(',')
+    .map((entry) => entry.trim());
+  // An entry with a leading dot stands only for the subdomains.
+  const exempts = (entry: string) => !['', `.${host}`, `*.${host}`].includes(entry) && matchesNoProxy(entry, server);
+  const value = variable(source);
+  if (value === '' || isLoopback || entries.some(exempts)) return { url: undefined, source };
+  return { url: value.includes('://') ? value : `http://${value}`, source };
+}
+
+/** Returns an entry with the fields that @kubernetes/client-node drops when it loads a kubeconfig. */
+function entryOf(kubeconfig: string, kind: 'cluster' | 'user', name: string): Fields {
+  return entriesOf([{ directory: '.', fields: parseFields(kubeconfig) }], kind).get(name) ?? {};
+}
+
 export function tokenFileOf(kubeconfig: string, userName: string): string | undefined {
-  const users = entriesOf([{ directory: '.', fields: parseFields(kubeconfig) }], 'user');
-  return textOf(users.get(userName)?.['tokenFile']);
+  return textOf(entryOf(kubeconfig, 'user', userName)['tokenFile']);
+}
+
+/** Describes a cluster for a credential plugin that has `provideClusterInfo`. */
+export function clusterInfoOf(kubeconfig: string, clusterName: string, ca: Buffer | undefined): Fields {
+  const cluster = entryOf(kubeconfig, 'cluster', clusterName);
+  const passed = ['server', 'tls-server-name', 'insecure-skip-tls-verify', 'proxy-url', 'disable-compression'];
+  const extensions = Array.isArray(cluster['extensions']) ? cluster['extensions'].filter(isObject) : [];
+  return {
+    ...Object.fromEntries(passed.map((field) => [field, cluster[field]])),
+    'certificate-authority-data': ca?.toString('base64'),
+    config: extensions.find(({ name }) => name === 'client.authentication.k8s.io/exec')?.['extension'],
+  };
 }
 
 /** The files that kubectl would read: KUBECONFIG if set, otherwise ~/.kube/config. */
@@ -165,7 +202,8 @@ function isInPod(env: Env, accountDirectory: string): boolean {
   return hasAddress && existsSync(path.join(accountDirectory, 'token'));
 }
 
-function serviceAccountAccess(env: Env, accountDirectory: string): ClusterAccess {
+/** The connection of a pod's service account. It never uses a proxy. */
+export function serviceAccountAccess(env: Env, accountDirectory = serviceAccountDirectory): ClusterAccess {
   const host = env['KUBERNETES_SERVICE_HOST']!;
   const server = `https://${isIPv6(host) ? `[${host}]` : host}:${env['KUBERNETES_SERVICE_PORT']}`;
   const cluster = { server, 'certificate-authority': path.join(accountDirectory, 'ca.crt') };
@@ -177,6 +215,5 @@ function serviceAccountAccess(env: Env, accountDirectory: string): ClusterAccess
     cluster: undefined,
     server,
     namespace: env['POD_NAMESPACE'] || accountNamespace || undefined,
-    ignoresHttpsProxy: false,
   };
 }

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Login } from './login.ts';
 import { ManualClock } from './testing/manual-clock.ts';
@@ -16,8 +15,8 @@ describe('Login', () => {
   });
   afterEach(() => rmSync(directory, { recursive: true, maxRetries: 3 }));
 
-  function loginOf(user: object): Login {
-    const clusters = [{ name: 'c', cluster: { server: 'https://api.test' } }];
+  function loginOf(user: object, cluster: object = {}): Login {
+    const clusters = [{ name: 'c', cluster: { server: 'https://api.test', ...cluster } }];
     const contexts = [{ name: 'x', context: { cluster: 'c', user: 'u' } }];
     const users = [{ name: 'u', user }];
     return new Login(JSON.stringify({ clusters, contexts, users, 'current-context': 'x' }), clock);
@@ -49,6 +48,30 @@ describe('Login', () => {
     await assert.rejects(withOnlyFile.credentials(), /token is empty$/);
   });
 
+  it('sends no credentials to an http:// server, and runs no plugin for it', async () => {
+    writeFileSync(file('token'), 't');
+    const plugin = { exec: { command: 'false' } };
+    for (const user of [{ token: 't' }, { tokenFile: file('token') }, { username: 'u', password: 'p' }, plugin]) {
+      const { headers } = await loginOf({ ...user, as: 'alice' }, { server: 'http://api.test' }).credentials();
+      assert.deepEqual(headers, { 'Impersonate-User': 'alice' });
+    }
+  });
+
+  it('gives a plugin KUBERNETES_EXEC_INFO and its variables, and the cluster only if it asks', async () => {
+    const apiVersion = 'client.authentication.k8s.io/v1';
+    const script = `printf %s "$KUBERNETES_EXEC_INFO" > "$INFO"; ${printing({ token: 't' })}`;
+    const exec = { apiVersion, command: 'sh', args: ['-c', script], env: [{ name: 'INFO', value: file('info') }] };
+    const stated = { 'tls-server-name': 'api', 'certificate-authority-data': btoa('the CA') };
+    const extensions = [{ name: 'client.authentication.k8s.io/exec', extension: { audience: 'lab' } }];
+    const infoOf = async (provideClusterInfo: boolean) => {
+      await loginOf({ exec: { ...exec, provideClusterInfo } }, { ...stated, extensions }).credentials();
+      return JSON.parse(readFileSync(file('info'), 'utf8'));
+    };
+    assert.deepEqual(await infoOf(false), { apiVersion, kind: 'ExecCredential', spec: { interactive: false } });
+    const cluster = { server: 'https://api.test', ...stated, config: { audience: 'lab' } };
+    assert.deepEqual((await infoOf(true)).spec, { interactive: false, cluster });
+  });
+
   it('runs a plugin once for concurrent and later requests, until its token expires', async () => {
     const login = pluginLogin();
     const expiresMs = Date.parse('2100-01-01T00:00:00Z');
@@ -57,16 +80,14 @@ describe('Login', () => {
     setScript(printing({ token: 'second' }));
     clock.advance(3_600_000);
     assert.equal(await tokenOf(login), 'Bearer first');
-    // The library reads the system's clock.
-    using _ = { [Symbol.dispose]: () => mock.reset() };
-    mock.method(Date, 'now', () => expiresMs);
+    clock.advance(expiresMs - clock.nowMs());
     assert.equal(await tokenOf(login), 'Bearer second');
     assert.equal(runs(), 2);
   });
 
   it('runs a plugin only every 30 s if its tokens have already expired, and are rejected', async () => {
     const login = pluginLogin();
-    setScript(printing({ token: 'expired', expirationTimestamp: '2020-01-01T00:00:00Z' }));
+    setScript(printing({ token: 'expired', expirationTimestamp: new Date(clock.nowMs() - 1000).toISOString() }));
     for (const waitMs of [0, 1000, 28_000, 1000]) {
       clock.advance(waitMs);
       await login.credentials();
@@ -87,18 +108,17 @@ describe('Login', () => {
     await assert.rejects(pluginLogin().credentials(), /sh failed: .*expired/s);
   });
 
-  for (const method of ['discardOldOutput', 'invalidate'] as const)
-    it(`gets a new certificate after ${method}, at most every 30 s`, async () => {
-      const login = pluginLogin();
-      const certificates = [];
-      for (const [index, waitMs] of [0, 29_000, 1000, 1000].entries()) {
-        setScript(printing({ clientCertificateData: `certificate ${index}`, clientKeyData: 'key' }));
-        clock.advance(waitMs);
-        login[method]();
-        certificates.push((await login.credentials()).tls.cert);
-      }
-      assert.deepEqual(certificates, ['certificate 0', 'certificate 0', 'certificate 2', 'certificate 2']);
-    });
+  it('gets a new certificate after a rejection, at most every 30 s', async () => {
+    const login = pluginLogin();
+    const certificates = [];
+    for (const [index, waitMs] of [0, 29_000, 1000, 1000].entries()) {
+      setScript(printing({ clientCertificateData: `certificate ${index}`, clientKeyData: 'key' }));
+      clock.advance(waitMs);
+      login.invalidate();
+      certificates.push((await login.credentials()).tls.cert);
+    }
+    assert.deepEqual(certificates, ['certificate 0', 'certificate 0', 'certificate 2', 'certificate 2']);
+  });
 
   it('waits 30 s after each failure of a plugin, and reports the first failure and the recovery', async () => {
     const login = pluginLogin();

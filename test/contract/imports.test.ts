@@ -109,7 +109,7 @@ describe('import rules', () => {
     assert.deepEqual(
       offenders(
         (s) => s.file.startsWith('operator/kube/'),
-        (t) => /^(crds\/(?!object-meta)|operator\/(?!kube\/))/.test(t),
+        (t) => /^(crds\/(?!object-meta|no-proxy)|operator\/(?!kube\/))/.test(t),
       ),
       [],
     );

@@ -2,8 +2,9 @@ import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https';
 import { pipeline, type Readable } from 'node:stream';
 import { createBrotliDecompress, createUnzip } from 'node:zlib';
+import { hostOf, isInRanges } from '@hayate/crds/no-proxy.ts';
 import { formatBytes } from '../format.ts';
-import { agentFor, hostOf, isInRanges, proxyFor, RequestError, settingsAdvice } from './network.ts';
+import { agentFor, proxyFor, RequestError, settingsAdvice } from './network.ts';
 
 export type Headers = Readonly<Record<string, string>>;
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
 import https from 'node:https';
-import { BlockList, isIP } from 'node:net';
 import tls from 'node:tls';
+import { matchesNoProxy } from '@hayate/crds/no-proxy.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
@@ -23,7 +23,7 @@ const variable = (env: Env, name: string) => (env[name.toLowerCase()] || env[nam
 export function proxyFor(url: URL, env: Env): URL | undefined {
   const isExempt = variable(env, 'NO_PROXY')
     .split(/[\s,]+/)
-    .some((entry) => entry !== '' && matches(entry.toLowerCase(), url));
+    .some((entry) => entry !== '' && matchesNoProxy(entry.toLowerCase(), url));
   return isExempt ? undefined : proxyIn(url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY', env);
 }
 
@@ -33,35 +33,6 @@ function proxyIn(name: string, env: Env): URL | undefined {
   const proxy = URL.parse(value.includes('://') ? value : `http://${value}`);
   if (proxy !== null && /^https?:$/.test(proxy.protocol) && proxy.pathname === '/') return proxy;
   throw new RequestError(`${name} is invalid; write http://HOST:PORT, and percent-encode a user name and password`);
-}
-
-/** The host of a URL, without a trailing dot or the brackets around an IPv6 address. */
-export const hostOf = ({ hostname }: URL): string => hostname.replace(/^\[|\]$|\.$/g, '');
-
-const familyOf = (address: string) => (isIP(address) === 6 ? 'ipv6' : 'ipv4');
-
-/** @param ranges addresses, or ranges in CIDR notation */
-export function isInRanges(address: string, ranges: readonly string[]): boolean {
-  const list = new BlockList();
-  for (const range of ranges) {
-    const [network = '', given] = range.split('/');
-    const maxBits = isIP(network) === 6 ? 128 : 32;
-    const bits = Number(given ?? maxBits);
-    if (isIP(network) !== 0 && Number.isInteger(bits) && bits >= 0 && bits <= maxBits)
-      list.addSubnet(network, bits, familyOf(network));
-  }
-  return isIP(address) !== 0 && list.check(address, familyOf(address));
-}
-
-/** Whether `url` matches one NO_PROXY entry. Unlike Node's own matching, this supports CIDR ranges and subdomains. */
-function matches(entry: string, url: URL): boolean {
-  if (entry === '*') return true;
-  const [, bracketed, plain, port] = /^(?:\[(.+)\]|([^:]+))(?::(\d+))?$/.exec(entry) ?? [];
-  if (port !== undefined && port !== (url.port || (url.protocol === 'https:' ? '443' : '80'))) return false;
-  const pattern = bracketed ?? plain ?? entry;
-  const host = hostOf(url);
-  if (isIP(host) !== 0) return isInRanges(host, [pattern]);
-  return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }
 
 /** The CA bundle variables of the AWS SDKs, OpenSSL, Python's requests, curl and MLflow. Node itself ignores them. */

@@ -10,7 +10,6 @@ const access: ClusterAccess = {
   cluster: 'lab-cluster',
   server: 'https://lab:6443/secret',
   namespace: undefined,
-  ignoresHttpsProxy: false,
 };
 const moons = { kind: 'TrainingJob', name: 'moons', namespace: 'team' };
 const messageFor = (code: number, message: string, causes: string[] = [], attempted: RejectedObject = moons) => {

@@ -39,8 +39,8 @@ export function accessProblem(error: ApiError, access: ClusterAccess, namespace:
   if (error.code === 401) return `${cluster} rejected your credentials, which are invalid or expired. ${loginAdvice}`;
   if (error.code !== 0) return undefined;
   const unreachable = `${cluster} (${new URL(access.server).host}) is unreachable: ${detail}`;
-  if (access.ignoresHttpsProxy)
-    return `${unreachable}. Hayate does not use HTTPS_PROXY for the cluster. If the cluster needs that proxy, put the proxy's URL in the kubeconfig: kubectl config set-cluster ${access.cluster} --proxy-url http://HOST:PORT`;
+  if (access.proxyVariable !== undefined)
+    return `${unreachable}. As for kubectl, the proxy in ${access.proxyVariable} is used. To connect directly, add ${new URL(access.server).hostname} to NO_PROXY`;
   return `${unreachable}. Try ${kubectl}${hasContext ? ', or choose another cluster with --context' : ''}`;
 }
 

@@ -165,11 +165,12 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     });
   }
 
-  it('advises a proxy-url in place of HTTPS_PROXY, and that advice works', async function () {
+  it('passes through HTTPS_PROXY, unless NO_PROXY names the cluster', async function () {
     const env = { ...kubeconfig(hidden()), HTTPS_PROXY: await gateway.startProxy('http') };
-    const [advice = ''] = /kubectl config set-cluster lab-cluster --proxy-url/.exec(await submitError(env)) ?? [];
-    await run([...advice.split(' '), env.HTTPS_PROXY], env, 0);
     await assertWorks(this, env);
+    assert.doesNotMatch(await submitError({ ...env, NO_PROXY: hiddenHost }), /proxy/i);
+    const withoutProxy = { ...env, HTTPS_PROXY: 'http://127.0.0.1:1' };
+    assert.match(await submitError(withoutProxy), new RegExp(`add ${hiddenHost} to NO_PROXY`));
   });
 
   it('reads a relative tokenFile, impersonates a user with groups, and ignores unused entries', async function () {
