@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -40,7 +40,9 @@ describe('the SmolLM2 example', function () {
     assert.match(page, /training data: 68 rows \(prompt-completion\): \d+ kept.*% padding/);
     assert.ok(page.includes(` to ${Number(loss.toPrecision(3))}; validation`), 'the loss is that of both workers');
     assert.match(page, /Learning rate.*Tokens per second/s);
-    assert.match(page, /Before training.*After step \d+/);
+    const [privatePage] = globSync('.hayate/volume/checkpoints/*/report.html', { cwd: directory });
+    assert.match(read(privatePage!), /Before training.*After step \d+/);
+    assert.doesNotMatch(page, /Before training/);
     assert.match(page, /base model<.dt><dd>\w+.SmolLM2-135M at commit \w{40}<.*commands.jsonl<.*peak: 0\.00/s);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
     return Number(after) / Number(before);

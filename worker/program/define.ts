@@ -305,8 +305,8 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   /** Whether to also validate before the first step, as Hugging Face's `eval_on_start`. Default: false. */
   onStart?: boolean;
   /**
-   * Returns prompts that the model completes for the training report. Completions are generated at the last validation,
-   * and also before training if `onStart` is set. Default: none.
+   * Returns prompts that the model completes at the last validation, and also before training if `onStart` is set. The
+   * completions go to the terminal and to `report.html` in the job's own directory, never to an export. Default: none.
    */
   completions?: (parameters: P) => CompletionOptions | Promise<CompletionOptions>;
 }

@@ -55,7 +55,7 @@ describe('`hayate export` on several real nodes', () => {
     using exported = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-export-'));
     const args = ['hayate', 'export', 'disk', '--namespace', namespace, '--output', exported.path];
     const { stdout, stderr } = await promisify(execFile)('npx', args);
-    assert.match(stderr, new RegExp(`has no checkpoint on node ${withoutFiles}; trying node ${withFiles}`));
+    assert.match(stderr, new RegExp(`final step 5 on node ${withoutFiles}; trying node ${withFiles}`));
     assert.match(stdout, /^disk: 6 weights after 5 steps/);
     assert.doesNotMatch(await inNamespace('get', 'pods', '--output=name'), /export/);
   });

@@ -32,6 +32,10 @@ spec:
     steps: 1
     ${training}`;
 
+/** Like {@link manifestOf}, with the storage that a job needs in order to start. */
+const runnable = (...parts: Parameters<typeof manifestOf>) =>
+  `${manifestOf(...parts)}\n  checkpoint: { volumeClaimName: checkpoints }`;
+
 const withParameters = (name: string, block: string) =>
   manifestOf(name, `program: { module: /program.ts }\n    parameters:\n${block.replace(/^/gm, '      ')}`);
 
@@ -175,7 +179,7 @@ describe('A manifest', () => {
     const training = `program: { module: dollars.ts, configMap: { name: dollars } }
     parameters: { texts: ${JSON.stringify(written)}, absent: null }`;
     // Unlike kubectl apply, kubectl create stores the null.
-    const text = manifestOf('dollars', training, JSON.stringify({ replicas: 1, template: { spec: { containers } } }));
+    const text = runnable('dollars', training, JSON.stringify({ replicas: 1, template: { spec: { containers } } }));
     await run('kubectl', ['create', '--filename=-'], text);
     await waitForSuccess('dollars');
   });
@@ -211,7 +215,7 @@ describe('A manifest', () => {
       validationSplit: 0
       data: { path: /data/rows.jsonl, ${columns} }
       ${config}`;
-    await applyText(manifestOf('advice', training, JSON.stringify({ replicas: 1, template: { spec: pod } })));
+    await applyText(runnable('advice', training, JSON.stringify({ replicas: 1, template: { spec: pod } })));
     await waitForSuccess('advice');
     const log = await kubectl('logs', 'advice-w0-a1');
     assert.match(log, /2 rows \(prompt-completion\).*not used: .?"system/);
@@ -240,7 +244,7 @@ describe('A manifest', () => {
   it('is refused by hayate submit until the parameters that only kubectl apply has set are removed', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-leftover-'));
     const suspended = (parameters: string) =>
-      `${manifestOf('leftover', `program: { builtin: mnist }\n    parameters: ${parameters}`)}\n  suspend: true\n`;
+      `${runnable('leftover', `program: { builtin: mnist }\n    parameters: ${parameters}`)}\n  suspend: true\n`;
     await applyText(suspended('{ lora: { rank: 8 }, nested: { kept: 1, dropped: 2 } }'));
     const file = path.join(folder.path, 'job.yaml');
     writeFileSync(file, suspended('{ nested: { kept: 1 } }'));
@@ -262,7 +266,7 @@ describe('A manifest', () => {
   it('is refused by hayate submit if an emptied mapping would become null, until it is emptied by hand', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-emptied-'));
     const jobWith = (fields: string) =>
-      manifestOf('emptied', `program: { builtin: mnist }\n    parameters: { lora: { ${fields} } }`);
+      runnable('emptied', `program: { builtin: mnist }\n    parameters: { lora: { ${fields} } }`);
     const first = `${jobWith('rank: 8')}\n  suspend: true\n`;
     await applyText(first, '--server-side', '--field-manager=hayate');
     const file = path.join(folder.path, 'job.yaml');

@@ -54,7 +54,7 @@ describe('A job on a real cluster', () => {
     const { spec, ...job } = read('mnist.yaml');
     const template = { ...spec.workers.template, nodeSelector: { pool: 'gpu' } };
     const misindented = { ...job, spec: { ...spec, workers: { ...spec.workers, template } } };
-    await assert.rejects(apply(misindented), /template\.nodeSelector/);
+    await assert.rejects(apply(misindented), /unknown field .*nodeSelector/);
   });
 
   it('runs a program from a custom worker image', async () => {
