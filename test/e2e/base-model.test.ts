@@ -104,8 +104,9 @@ describe('a LoRA job and its base model', function () {
     const content = readFileSync(file);
     const lastValueAt = content.length - 4;
     writeFileSync(file, content.with(lastValueAt, content[lastValueAt]! ^ 1));
-    const { workers } = await complete(rig, { ...job, steps: 2, attempt: 2 });
-    assert.match(outputs(workers), /the export copies are in \S+base, but its file model\.safetensors has changed/);
+    const failure = await failureOf({ ...job, steps: 2, attempt: 2 });
+    assert.equal(failure.reason, 'ExportFailed');
+    assert.match(failure.message, /the export copies are in \S+base, but its file model\.safetensors has changed/);
 
     const location = { name: fixture('gemma3-vision') };
     const { model } = await loadModel(at('checkpoints/uid-1/2/step-2.safetensors'), { location });

@@ -31,8 +31,8 @@ function admitted(pod: Pod, nodeName: string | undefined, phase: string): Pod {
 }
 
 /**
- * Only the node `gpu` has the job's checkpoint, and the node `earlier` has its empty directory. The readers are
- * scheduled on `readerNodes`, in that order.
+ * The node `gpu` has the job's last checkpoint, `stale` has an older one, and `earlier` has its empty directory. The
+ * readers are scheduled on `readerNodes`, in that order.
  */
 class FakeCluster {
   readonly created: Pod[] = [];
@@ -66,7 +66,8 @@ class FakeCluster {
       this.containers.add(pod.container);
       const node = this.readers.get(pod.name)?.spec.nodeName ?? 'gpu';
       if (command === 'hostname') return Buffer.from(node);
-      const names = { gpu: ['u', 'step-1.safetensors'], earlier: ['u'] }[node] ?? [];
+      const names =
+        { gpu: ['u', 'step-4.safetensors'], stale: ['u', 'step-2.safetensors'], earlier: ['u'] }[node] ?? [];
       return Buffer.from(names.filter((name) => matchesGlob(name, args.at(-1)!)).join('\n'));
     };
     const notice = (line: string) => void this.notices.push(line);
@@ -112,6 +113,14 @@ describe('the reader pod of an export', () => {
       await cluster.open({ ...jobWith(), status: { workerImage: 'w:1', phase } }, phase);
       assert.equal(cluster.created.length, readers, phase);
     }
+  });
+
+  it('is tried again if it finds only an earlier step of a job that has succeeded', async () => {
+    const status = { workerImage: 'w:1', phase: 'Succeeded', progress: { step: 4 } };
+    const job = { ...jobWith(), status } as TrainingJob;
+    const { run } = await new FakeCluster('stale', 'gpu').open(job, 'Succeeded');
+    assert.equal(String(await run(['hostname'])), 'gpu');
+    await assert.rejects(new FakeCluster('stale').open(job, undefined), /final step 4 on node stale; .*--step/);
   });
 
   it("gets only the job's node selector and required node affinity if the pod of rank 0 is gone", async () => {
