@@ -3,6 +3,7 @@ import { override } from '../engine/override.ts';
 import { generator } from '../engine/random.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
 import { withLargeWeights } from '../engine/tfjs/large-weights.ts';
+import { withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import { HayateModel, HayateSequential } from '../engine/tfjs/layers/hayate-model.ts';
 import { mergePrototype, stockMergeMask } from '../engine/tfjs/layers/keras-masks.ts';
 import type { CallHandler } from '../engine/tfjs/layers/layer-calls.ts';
@@ -23,7 +24,7 @@ import { ValueNumbers } from './value-numbers.ts';
  * topology, as an app would load it, and its inference is traced and compared with that of the program's model.
  */
 
-const maskSources = (layer: Layer) => layer.getClassName() === 'Masking' || ('maskZero' in layer && layer.maskZero);
+const makesMasks = (layer: Layer) => layer.getClassName() === 'Masking' || ('maskZero' in layer && layer.maskZero);
 const readsMasks = (layer: Layer) =>
   layer instanceof tf.layers.RNN || /^(GlobalAveragePooling1D|Softmax)$/.test(layer.getClassName());
 const hasOptions = ({ inboundNodes }: Layer) =>
@@ -38,7 +39,7 @@ const isHayateModel = (layer: Layer) => layer instanceof HayateModel || layer in
 export async function checkExport(session: Session, saved: SavedModel, inputs: Tensor[]): Promise<SavedModel> {
   const { tree } = session;
   const layers = tree.nodes.map(({ layer }) => layer);
-  const hasMasks = layers.some(maskSources) && layers.some(readsMasks);
+  const hasMasks = layers.some(makesMasks) && layers.some(readsMasks);
   const hasEqualNames = saved.weights.some(
     ({ layersName }, at) => layersName.split('/').at(-1) !== tree.weights[at]?.variable.originalName.split('/').at(-1),
   );
@@ -94,7 +95,8 @@ function infer(session: Session, numbers: ValueNumbers, inputs: Tensor[], { isPl
   restoreWeights(session);
   const firstDraw = recording.randomInputs.length;
   // Like `predict`, pass no options.
-  const run = () => collectAddedLosses(() => valuesOf(tree.model.call(inputs, undefined as never))).result;
+  const call = () => valuesOf(tree.model.call(inputs, undefined as never));
+  const run = () => collectAddedLosses(() => withFusedAttention(session.attention, call)).result;
   const { result } = forward({ ...session, handle }, run, { isPlain });
   restoreWeights(session);
   numbers.alignDraws('inference', firstDraw);
@@ -128,7 +130,10 @@ async function rebuild(tree: LayerTree, { topology }: SavedModel): Promise<Layer
     const load = () => tf.loadLayersModel(tf.io.fromMemory({ modelTopology }));
     return layerTree(await withLargeWeights<LayersModel>('deferred', load));
   } catch (error) {
-    throw notRebuilt(custom, `fails: ${messageOf(error).split('\n')[0]}`);
+    const [, kind, name] = /^Unknown (\w+): (\S+)\./.exec(messageOf(error)) ?? [];
+    if (name === undefined) throw notRebuilt(custom, `fails: ${messageOf(error).split('\n')[0]}`);
+    const advice = 'pass its class to tf.serialization.registerClass';
+    throw new GraphError('unsupported', `the export would not load, because the ${kind} ${name} is unknown; ${advice}`);
   } finally {
     for (const { layer } of custom) delete classNameMap[layer.getClassName()];
     Object.assign(classNameMap, registered);

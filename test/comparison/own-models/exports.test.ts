@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import { fromPretrained } from 'hayate';
 import { type LayersModel, type SymbolicTensor, type Tensor, tf } from '../../../worker/engine/tf.ts';
+import { captureTraining } from '../../../worker/graph/capture.ts';
 import type { Layer } from '../../../worker/graph/layers.ts';
 import {
   assertClose,
@@ -158,6 +161,56 @@ describe('A custom layer', () => {
       }
     }
     await refusal(() => new Projection({}), /rebuilding Projection .* this\.addWeight for random tensors/);
+  });
+
+  it('is refused beside a constraint that is not registered, with that advice', async () => {
+    class Unlisted extends Object.getPrototypeOf(tf.constraints.nonNeg().constructor) {
+      static className = 'Unlisted';
+      apply = (weight: Tensor) => tf.relu(weight);
+    }
+    const dense = () => tf.layers.dense({ units: 4, kernelConstraint: new Unlisted() as never });
+    await assert.rejects(
+      trainOwn(() => around(new Scale({}), dense()), rows),
+      /constraint Unlisted is unknown; .*registerClass/,
+    );
+  });
+
+  it('may follow a Hugging Face model', async () => {
+    const fixture = new URL('../../../worker/models/hugging-face/testing/fixtures/qwen3_moe', import.meta.url);
+    const pretrained = await fromPretrained(fileURLToPath(fixture));
+    const model = (t: typeof tf) => {
+      const base = pretrained.build(t, { sequenceLength: 4, lora: { rank: 2 } });
+      return t.model({ inputs: base.inputs, outputs: chain(base.outputs, new Scale({})) });
+    };
+    const optimizer = () => ({ kind: 'sgd', learningRate: 1 }) as const;
+    const program = { model, loss: 'sparseSoftmaxCrossEntropy', optimizer, data: () => [] } as const;
+    const { described } = await captureTraining({ program, parameters: {}, batchSize, seed: 1, fusedAttention: true });
+    assert.equal(described.model.topology['class_name'], 'Model');
+  });
+
+  it('may be the cell of an RNN, with an inner layer', async () => {
+    class Cell extends tf.layers.RNNCell {
+      static className = 'OwnCell';
+      stateSize = 2;
+      override dropoutMask = null as never;
+      override recurrentDropoutMask = null as never;
+      inner = tf.layers.dense({ units: 2, activation: 'tanh' });
+      override build() {
+        this.inner.build([null, 4]);
+      }
+      override call(inputs: unknown) {
+        const state = this.inner.apply(tf.concat(inputs as Tensor[], 1)) as Tensor;
+        return [state, state];
+      }
+    }
+    tf.serialization.registerClass(Cell);
+    const layers = () => [
+      tf.layers.reshape({ targetShape: [2, 2] }),
+      tf.layers.rnn({ name: 'steps', cell: new Cell({}) }),
+    ];
+    const run = await trainOwn(() => around(...layers()), rows);
+    assertPredictsAsValidated(run, rows);
+    assert.deepEqual(run.names.slice(2, 4), ['steps/kernel', 'steps/bias']);
   });
 
   it('is refused without a className of its own', async () => {

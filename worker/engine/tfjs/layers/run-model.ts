@@ -2,9 +2,13 @@ import { cast, type Tensor, tidy } from '@tensorflow/tfjs-core';
 import type { LayersModel, SymbolicTensor } from '@tensorflow/tfjs-layers';
 import { kerasMaskOf, withMask } from './keras-masks.ts';
 
-/** The options that `layer.apply` got while the model was wired. Initial states are inputs of the layer instead. */
+/**
+ * The options that `layer.apply` got while the model was wired. Initial states are inputs of the layer instead, and a
+ * model from Keras has null for an option that is not set.
+ */
 export function wiredOptions({ callArgs }: { callArgs?: object | undefined }): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(callArgs ?? {}).filter(([name]) => name !== 'initialState'));
+  const options = Object.entries(callArgs ?? {}).filter(([name, value]) => name !== 'initialState' && value !== null);
+  return Object.fromEntries(options);
 }
 
 /**
