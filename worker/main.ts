@@ -16,6 +16,7 @@ import { AttemptRunner } from './rank/attempt-runner.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
+import { chooseGpus, thisGpuHost } from './rank/processes/gpu.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import {
@@ -73,6 +74,16 @@ process.on('SIGINT', () => {
 });
 if (environment.parentOnStdin) {
   process.stdin.on('error', orphaned).on('close', orphaned).on('end', orphaned).resume();
+}
+
+if (parsed.ok && parsed.config.device === 'gpu' && process.env[standbyVariable] === undefined) {
+  const { devices, problem } = await chooseGpus(
+    parsed.config.processesPerWorker,
+    process.env,
+    thisGpuHost(process.env),
+  );
+  if (problem !== undefined) terminate({ class: 'configuration', reason: 'BadConfiguration', message: problem });
+  if (devices !== undefined) process.env['CUDA_VISIBLE_DEVICES'] = devices;
 }
 
 if (process.env[standbyVariable] !== undefined) {

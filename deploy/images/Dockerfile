@@ -83,6 +83,9 @@ RUN apt-get update && apt-get install -y --no-install-recommends libibverbs1 ibv
 # GKE mounts the driver here, and does not update the linker's cache.
 ENV LD_LIBRARY_PATH=/usr/local/nvidia/lib64 PATH=$PATH:/usr/local/nvidia/bin
 COPY --from=xla-gpu /var/cache/hayate /var/cache/hayate
+# The plugin for EFA and libfabric open CUDA's runtime without its version, which the linker's cache cannot hold.
+RUN ln -s "$(find /var/cache/hayate -name 'libcudart.so.*')" /usr/lib/x86_64-linux-gnu/libcudart.so \
+ && test -e /usr/lib/x86_64-linux-gnu/libcudart.so
 WORKDIR /app
 COPY --from=worker-packages /app ./
 COPY deploy/images/early-sigterm.ts ./

@@ -19,8 +19,12 @@ describe('a release of all three images @long @linux', () => {
     const { stderr } = spawnSync('buildah', ['run', container, '--', 'node', '--eval', open], options);
     const check = 'echo $LD_LIBRARY_PATH && command -v taskset && /sbin/ldconfig -p';
     const { stdout } = spawnSync('buildah', ['run', container, '--', 'sh', '-c', check], options);
+    // The linker finds and loads the library as the plugin for EFA does. Node then notices that it is no addon.
+    const dlopen = ['node', '--eval', "process.dlopen({}, 'libcudart.so')"];
+    const runtime = spawnSync('buildah', ['run', container, '--', ...dlopen], options);
     execFileSync('buildah', ['rm', container], options);
-    assert.match(stderr, /the GPU cannot be used: .*install driver 580/);
+    assert.match(stderr, /the GPU cannot be used: .*install driver 580.* runtimeClassName: nvidia/);
+    assert.match(runtime.stderr, /Module did not self-register: 'libcudart\.so'/);
     assert.match(stdout, /^\/usr\/local\/nvidia\/lib64\n.*taskset.*libmlx5\.so\.1.*libibverbs\.so\.1/s);
   });
 });

@@ -233,10 +233,9 @@ describe('the sources of a built-in program', function () {
 
   it('may be a subset and split on the Hub', async () => {
     const sha = '1'.repeat(40);
-    for (const folder of ['api/datasets/a/b/revision', `datasets/a/b/resolve/${sha}/en/test`])
-      mkdirSync(server.path(folder), { recursive: true });
-    const siblings = ['en/train', 'en/test', 'fr/test'].map((folder) => ({ rfilename: `${folder}/0000.parquet` }));
-    server.write('api/datasets/a/b/revision/refs%2Fconvert%2Fparquet', JSON.stringify({ sha, siblings }));
+    mkdirSync(server.path(`datasets/a/b/resolve/${sha}/en/test`), { recursive: true });
+    const names = ['en/train', 'en/test', 'fr/test'].map((folder) => `${folder}/0000.parquet`);
+    server.listDataset('a/b', ['refs/convert/parquet'], sha, names);
     cpSync(dataFixture('snappy.parquet'), server.path(`datasets/a/b/resolve/${sha}/en/test/0000.parquet`));
     const { lines } = await open({ data: { path: 'a/b', subset: 'en', split: 'test' }, validationSplit: 0 });
     assert.match(lines[0]!, /24 rows \(text\).*not used: "id", "tokens", "image"$/);

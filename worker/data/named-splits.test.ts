@@ -106,9 +106,7 @@ describe('a dataset with several splits', () => {
       assert.deepEqual([...scope.summaries.keys()], [summary]);
     }
     assert.deepEqual(await open(server.path('b/*')), ['b/1.txt']);
-    const siblings = ['README.md', 'config.json', 'rows.json'].map((rfilename) => ({ rfilename }));
-    write(['api/datasets/a/b/revision/main']);
-    server.write('api/datasets/a/b/revision/main', JSON.stringify({ sha: '1'.repeat(40), siblings }));
+    server.listDataset('a/b', ['main'], '1'.repeat(40), ['README.md', 'config.json', 'rows.json']);
     assert.match((await open('hf://datasets/a/b/*')).join(), /^[^,]*rows.json$/);
     assert.match((await open('hf://datasets/a/b/config.json')).join(), /config.json$/);
   });
@@ -139,10 +137,8 @@ describe('a dataset with several splits', () => {
   });
 
   it('is refused on the Hub', async () => {
-    const siblings = ['en/train/0.json', 'en/train/1.json', 'en/test/0.json'].map((rfilename) => ({ rfilename }));
-    mkdirSync(server.path('api/datasets/a/test/revision'), { recursive: true });
-    for (const revision of ['main', 'refs%2Fconvert%2Fparquet'])
-      server.write(`api/datasets/a/test/revision/${revision}`, JSON.stringify({ sha: '1'.repeat(40), siblings }));
+    const names = ['en/train/0.json', 'en/train/1.json', 'en/test/0.json'];
+    server.listDataset('a/test', ['main', 'refs/convert/parquet'], '1'.repeat(40), names);
     for (const root of ['hf://datasets/a/test', 'hf://datasets/a/test@refs/convert/parquet']) {
       const advice = `set data: ${root}/en/train/*.json and validationData: ${root}/en/test/0.json,`;
       for (const glob of ['**', 'en/*/*.json'])

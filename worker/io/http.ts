@@ -36,6 +36,7 @@ const loopbackRanges = ['127.0.0.0/8', '0.0.0.0', '::1', '::'];
  * `headers` and the credentials in `url` are sent only to the origin of `url`. In contrast, `fetch` would forward a
  * header such as `x-api-key` to any origin.
  * @param known the `redirect` of an earlier response for `url`. If set, the request goes straight to `known.url`.
+ * @param method a HEAD request ends at the first redirect to another origin, and returns that target as `redirect`
  * @throws RequestError if a retry cannot help. Otherwise, throws the connection's error or `signal.reason`.
  */
 export async function httpGet(
@@ -43,6 +44,7 @@ export async function httpGet(
   headers: Headers,
   signal: AbortSignal,
   known?: Redirect,
+  method: 'GET' | 'HEAD' = 'GET',
 ): Promise<HttpResponse> {
   const { range } = headers;
   const hasUserinfo = url.username !== '' || url.password !== '';
@@ -53,7 +55,7 @@ export async function httpGet(
   for (let redirects = known === undefined ? 0 : 1; redirects <= maxRedirects; redirects++) {
     const refuse = () => new RequestError(`it redirects to ${current.origin}, which is internal to the worker's host`);
     if (isInRanges(hostOf(current), forbidden)) throw refuse();
-    const { response, address } = await send(current, own ?? (range === undefined ? {} : { range }), signal);
+    const { response, address } = await send(current, own ?? (range === undefined ? {} : { range }), signal, method);
     const { statusCode: status = 0, headers: received } = response;
     const isRedirect = [301, 302, 303, 307, 308].includes(status) && received.location !== undefined;
     const isInternal = isInRanges(address, forbidden);
@@ -61,7 +63,9 @@ export async function httpGet(
       const redirect = own === undefined ? { url: current, forbidden } : undefined;
       return { status, headers: received, body: decoded(response), redirect };
     }
-    response.destroy();
+    // The answer to HEAD has no body, so its connection can be reused.
+    if (method === 'HEAD') response.resume();
+    else response.destroy();
     if (isInternal) throw refuse();
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
@@ -71,6 +75,8 @@ export async function httpGet(
     // same host name.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
+    if (method === 'HEAD' && own === undefined)
+      return { status, headers: received, body: response, redirect: { url: next, forbidden } };
     current = next;
   }
   throw new RequestError(`it redirects more than ${maxRedirects} times`);
@@ -78,7 +84,7 @@ export async function httpGet(
 
 /** Like {@link httpGet}, but sends a POST request if there is a `body`, and follows no redirect. */
 export async function httpCall(url: URL, headers: Headers, signal: AbortSignal, body?: string) {
-  const { response } = await send(url, headers, signal, body);
+  const { response } = await send(url, headers, signal, body === undefined ? 'GET' : 'POST', body);
   return { status: response.statusCode ?? 0, body: decoded(response) };
 }
 
@@ -91,6 +97,7 @@ async function send(
   url: URL,
   given: Headers,
   signal: AbortSignal,
+  method: 'GET' | 'HEAD' | 'POST',
   body?: string,
 ): Promise<{ response: IncomingMessage; address: string }> {
   // Convert the header values to strings, because they may come from a user's program, which is not type-checked.
@@ -100,7 +107,7 @@ async function send(
     throw new RequestError('a header has a line break or another invalid character; check the token or the headers');
   signal.throwIfAborted();
   const request = (url.protocol === 'https:' ? https : http).request(nameOf(url) + url.search, {
-    method: body === undefined ? 'GET' : 'POST',
+    method,
     headers: Object.fromEntries(headers),
     agent: agentFor(url),
   });
@@ -121,7 +128,7 @@ async function send(
   } catch (error) {
     // Retry if the server closed an idle keep-alive connection just as this request reused it.
     if (request.reusedSocket && (error as NodeJS.ErrnoException).code === 'ECONNRESET')
-      return await send(url, given, signal, body);
+      return await send(url, given, signal, method, body);
     // If all addresses of a host fail, Node throws an AggregateError with no message. Throw its first error instead.
     if (error instanceof AggregateError) throw error.errors[0];
     const advice = settingsAdvice(error);

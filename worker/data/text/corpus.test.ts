@@ -143,10 +143,13 @@ describe('A corpus', function () {
 
   const [older, newer] = ['1'.repeat(40), '2'.repeat(40)];
   function publish(sha: string, names: readonly string[]) {
-    for (const folder of ['api/datasets/a/b/revision', `datasets/a/b/resolve/${sha}/data`])
-      mkdirSync(server.path(folder), { recursive: true });
-    const info = JSON.stringify({ sha, siblings: names.map((name) => ({ rfilename: `data/${name}` })) });
-    for (const revision of [sha, 'main']) server.write(`api/datasets/a/b/revision/${revision}`, info);
+    mkdirSync(server.path(`datasets/a/b/resolve/${sha}/data`), { recursive: true });
+    server.listDataset(
+      'a/b',
+      ['main'],
+      sha,
+      names.map((name) => `data/${name}`),
+    );
     for (const name of names) server.write(`datasets/a/b/resolve/${sha}/data/${name}`, '{"text":"AB"}');
   }
 

@@ -28,7 +28,7 @@ const rateLimitRetries = 4;
  * would take longer.
  */
 const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
-/** The size limit of an API response. It fits a listing of 100,000 files, the Hub's recommended maximum. */
+/** The size limit of an API response. It fits a listing of 100,000 files, which a mirror may not divide. */
 const maxResponseBytes = 32 << 20;
 /** Object ids are validated because they become file names in the cache. */
 const objectId = z.string().regex(/^[\w*]{40,64}$/);
@@ -36,10 +36,10 @@ const modelInfo = z.object({ sha: objectId });
 const tree = z.array(
   z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
 );
-const datasetInfo = z.object({
-  sha: z.string().refine(isCommit),
-  siblings: z.array(z.object({ rfilename: z.string() })),
-});
+const datasetInfo = z.object({ sha: z.string().refine(isCommit) });
+const datasetTree = z.array(z.object({ type: z.string(), path: z.string() }));
+/** The Hub has 1,000 entries on a page. */
+const maxPages = 10_000;
 
 const kinds = {
   model: { urlPrefix: '', errorCode: 'badWeights' },
@@ -86,16 +86,33 @@ export class HubClient {
     return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
   }
 
-  /**
-   * Resolves a dataset's revision and lists its files. Unlike `listModel`, this method always retries after a transient
-   * error, because datasets have no local cache to fall back on.
-   */
-  async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
-    const file = this.#open(this.#apiPath('revision', revision), warn);
+  /** Returns the commit of a dataset's revision. */
+  async resolveDataset(revision: string, warn: (message: string) => void): Promise<string> {
+    return (await this.#getWithRetries(this.#apiPath('revision', revision), datasetInfo, warn)).data.sha;
+  }
+
+  /** Lists the files below a folder of a dataset. The root is ''. A folder that does not exist has no files. */
+  async listDataset(commit: string, folder: string, warn: (message: string) => void): Promise<string[]> {
+    const path = [this.#apiPath('tree', commit), ...folder.split('/').filter(Boolean).map(encodeURIComponent)].join(
+      '/',
+    );
+    try {
+      const entries = await allPages('?recursive=true', (query) =>
+        this.#getWithRetries(path + query, datasetTree, warn),
+      );
+      return entries.filter(({ type }) => type === 'file').map((entry) => entry.path);
+    } catch (error) {
+      if (folder !== '' && error instanceof HttpStatusError && error.status === 404) return [];
+      throw error;
+    }
+  }
+
+  /** Unlike the requests for a model, these always retry, because datasets have no local cache to fall back on. */
+  async #getWithRetries<T>(path: string, schema: z.ZodType<T>, warn: (message: string) => void): Promise<Page<T>> {
+    const file = this.#open(path, warn);
     try {
       const body = await readAtMost(file.stream(), maxResponseBytes);
-      const { sha, siblings } = datasetInfo.parse(parseBoundedJson(String(body)));
-      return { commit: sha, names: siblings.map(({ rfilename }) => rfilename) };
+      return { data: schema.parse(parseBoundedJson(String(body))), link: file.link };
     } catch (cause) {
       if (cause instanceof ProgramError || cause instanceof DataUnavailableError) throw cause;
       throw new ProgramError('readFailed', `${file.name} is not a response of the Hub; check HF_ENDPOINT`, { cause });
@@ -108,16 +125,17 @@ export class HubClient {
    *   of the Hub. If false, the call fails quickly, so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean, subfolder: string): Promise<{ commit: string; files: HubFile[] }> {
-    const get = <T>(route: string, at: string, schema: z.ZodType<T>, folder = '') => {
-      const request = () => this.#get(route, at, schema, folder);
+    const get = <T>(route: string, at: string, schema: z.ZodType<T>, suffix = '') => {
+      const request = () => this.#get(route, at, schema, suffix);
       return waits ? this.#withRetries(request) : request();
     };
-    const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).sha;
-    const listed = await get('tree', commit, tree);
+    const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).data.sha;
+    const list = (folder: string) => allPages('', (query) => get('tree', commit, tree, folder + query));
+    const listed = await list('');
     // The Hub lists a subfolder as one entry, but a mirror may list the subfolder's files right away.
     const isInSubfolder = ({ path }: { path: string }) => dirname(path) === subfolder;
     const needsRequest = listed.some(({ path }) => path === subfolder) && !listed.some(isInSubfolder);
-    const nested = needsRequest ? await get('tree', commit, tree, `/${subfolder}`) : listed;
+    const nested = needsRequest ? await list(`/${subfolder}`) : listed;
     const inRoot = listed.filter(({ path }) => !path.includes('/') && path !== subfolder);
     const entries = [...inRoot, ...nested.filter(isInSubfolder)];
     return {
@@ -180,9 +198,9 @@ export class HubClient {
     }
   }
 
-  /** Turns a 401 or 403 on a download into an error that says the model is gated. Rethrows other errors. */
+  /** Turns the Hub's refusal of a download into an error that says the model is gated. Rethrows other errors. */
   #throwIfGated(error: unknown): never {
-    if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
+    if (!(error instanceof HttpStatusError && error.isHubRefusal)) throw error;
     throw this.#denied(`is gated; request access at ${this.endpoint}/${this.#name}`);
   }
 
@@ -223,8 +241,8 @@ export class HubClient {
     });
   }
 
-  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, folder: string): Promise<T> {
-    const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}${folder}`);
+  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, suffix: string): Promise<Page<T>> {
+    const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}${suffix}`);
     let status: number | undefined;
     try {
       if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');
@@ -235,7 +253,7 @@ export class HubClient {
         const body = await enforceDeadline(readAtMost(response.body, maxResponseBytes), () => apiTimeoutMs);
         const { data } = schema.safeParse(parseBoundedJson(String(body)));
         if (data === undefined) throw new Error('its response is not that of the Hub');
-        return data;
+        return { data, link: response.headers['link']?.toString() };
       }
       if (isTransientStatus(status)) throw new TransientStatusError(response);
       if (status === 407) throw new Error(`HTTP ${status}`);
@@ -261,6 +279,26 @@ export class HubClient {
     const advice = this.#headers.authorization === undefined ? 'set HF_TOKEN' : 'check that HF_TOKEN may read it';
     return new ProgramError(kinds[this.#kind].errorCode, `${this.#name} ${problem}, and ${advice}`);
   }
+}
+
+interface Page<T> {
+  data: T;
+  /** The response's `Link` header (RFC 8288). */
+  link: string | undefined;
+}
+
+/** Reads all pages of a listing. Only the query of a link is used, because a mirror may pass on links to the Hub. */
+async function allPages<T>(firstQuery: string, get: (query: string) => Promise<Page<T[]>>): Promise<T[]> {
+  const pages: T[][] = [];
+  for (let query: string | undefined = firstQuery; query !== undefined; ) {
+    if (pages.length === maxPages)
+      throw new ProgramError('readFailed', `the Hub's listing has more than ${maxPages} pages; name a subfolder`);
+    const { data, link = '' }: Page<T[]> = await get(query);
+    pages.push(data);
+    const next = link.split(',').find((each) => /; ?rel="?next\b/.test(each));
+    query = next && /\?[^>?]*/.exec(next)?.[0];
+  }
+  return pages.flat();
 }
 
 /** The Hugging Face token, or an empty string if there is none. */

@@ -30,29 +30,44 @@ export function openDatasetFile(location: string, env: Env, warn: Warn): HttpFil
 
 /**
  * Returns a function that expands the glob in an `hf://` location. The function also replaces the branch or tag with a
- * commit that stays fixed for the whole job. It queries the Hub once per dataset and revision.
+ * commit that stays fixed for the whole job. It lists each folder of a dataset only once.
  */
 export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
-  const listPinned = (repository: string, revision: string) => {
+  const open = async (repository: string, revision: string) => {
     const client = new HubClient('dataset', repository, env);
-    const list = (at: string) =>
-      client.listDataset(at, warn).catch((error: unknown) => {
+    const resolve = (at: string) =>
+      client.resolveDataset(at, warn).catch((error: unknown) => {
         throw at === parquetRevision ? explainMissingCopy(error, repository, client.endpoint) : error;
       });
-    return openPinned(`datasets/${repository}`, revision, pin, list, ({ commit }) => commit);
+    const commit = await openPinned(`datasets/${repository}`, revision, pin, resolve, (resolved) => resolved);
+    const listings = new Map<string, Promise<string[]>>();
+    const list = (folder: string) => {
+      if (!listings.has(folder)) listings.set(folder, client.listDataset(commit, folder, warn));
+      return listings.get(folder)!;
+    };
+    return { commit, list };
   };
-  const listings = new Map<string, ReturnType<typeof listPinned>>();
+  const datasets = new Map<string, ReturnType<typeof open>>();
   return async (location: string): Promise<string[]> => {
     const { repository, revision, path } = parseLocation(location);
     const key = `${repository}@${revision}`;
-    if (!listings.has(key)) listings.set(key, listPinned(repository, revision));
-    const { commit, names } = await listings.get(key)!;
-    const found = names.includes(path) ? [path] : names.filter((name) => posix.matchesGlob(name, path)).sort();
+    if (!datasets.has(key)) datasets.set(key, open(repository, revision));
+    const { commit, list } = await datasets.get(key)!;
+    const listed = await list(folderOf(path));
+    const found = listed.includes(path) ? [path] : listed.filter((name) => posix.matchesGlob(name, path)).sort();
     if (found.length > 0) return found.map((name) => `hf://datasets/${repository}@${commit}/${name}`);
+    const names = await list('');
     const files = names.filter((name) => !/^\.|\.md$/.test(name));
     const contents = revision === parquetRevision ? listSplits(files, path) : files.slice(0, 3).join(', ');
     throw new ProgramError('readFailed', `no data files match ${location}; the dataset has ${contents || 'none'}`);
   };
+}
+
+/** The deepest folder that holds every match of a glob. A large dataset needs a request for each 1,000 files. */
+function folderOf(glob: string): string {
+  const folders = glob.split('/').slice(0, -1);
+  const firstPattern = folders.findIndex((name) => /[*?[{(\\]/.test(name));
+  return folders.slice(0, firstPattern < 0 ? undefined : firstPattern).join('/');
 }
 
 /** The revision in which the Hub keeps its Parquet copy of a dataset, as `SUBSET/SPLIT/0000.parquet`. */

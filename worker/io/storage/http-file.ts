@@ -50,6 +50,8 @@ export class TransientStatusError extends Error {
   }
 }
 
+const isHubFile = ({ pathname }: URL): boolean => pathname.includes('/resolve/');
+
 /** Sends HTTP requests, which fail with ETIMEDOUT after `timeoutMs` of silence. Disposing it aborts all requests. */
 export class TimedRequests implements Disposable {
   readonly #abort = new AbortController();
@@ -66,6 +68,22 @@ export class TimedRequests implements Disposable {
     return { ...response, body: { [Symbol.asyncIterator]: () => ({ next }) } };
   }
 
+  /**
+   * Asks the Hugging Face Hub for a file's URL on its CDN. The request has no range, because the Hub would sign the URL
+   * for only that range. Returns undefined for any other kind of URL, and if the server does not redirect.
+   */
+  async resolve(url: URL, headers: Headers = {}): Promise<Redirect | undefined> {
+    if (!isHubFile(url)) return undefined;
+    const response = await enforceDeadline(
+      httpGet(url, headers, this.#abort.signal, undefined, 'HEAD'),
+      this.#timeoutMs,
+    );
+    // A rate limit must be waited for. A request with a range would get the same answer, or a URL for one range.
+    if (response.status === 429) throw new TransientStatusError(response);
+    await Array.fromAsync(response.body).catch(() => {});
+    return response.redirect;
+  }
+
   [Symbol.dispose](): void {
     this.#abort.abort();
   }
@@ -75,11 +93,16 @@ export class TimedRequests implements Disposable {
 export class HttpFile {
   /** The URL without credentials. */
   readonly name: string;
+  /** The `Link` header of the last response, with which an API names its next page. */
+  link: string | undefined;
   readonly #url: URL;
   readonly #options: HttpOptions;
   #sizeBytes: number | undefined;
   #etag: string | undefined;
   #redirect: Redirect | undefined;
+  #resolving: Promise<void> | undefined;
+  /** Whether the server has delivered the file without a redirect, as a mirror does. */
+  #isServedDirectly = false;
   #hasSentRange = false;
 
   constructor(url: URL, options: HttpOptions) {
@@ -159,8 +182,7 @@ export class HttpFile {
   async *#request(offset: number, end: number): AsyncGenerator<Uint8Array> {
     if (offset >= Math.min(end, this.#sizeBytes ?? Infinity)) return;
     using requests = new TimedRequests((this.#options.retry ?? defaultRetry).timeoutMs);
-    const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
-    const response = await this.#get(requests, headers);
+    const response = await this.#get(requests, `bytes=${offset}-${end === Infinity ? '' : end - 1}`);
     let position = this.#accept(response, offset);
     if (response.status === 416) return;
     // Read the response to its end, so that the connection can be reused.
@@ -179,18 +201,37 @@ export class HttpFile {
    * Sends a request straight to the last redirect target, because the Hugging Face Hub rate-limits redirects to its
    * CDN. If that request fails, for example because the signed URL has expired, falls back to the original URL.
    */
-  async #get(requests: TimedRequests, headers: Headers): Promise<HttpResponse> {
-    let response = this.#redirect && (await requests.get(this.#url, headers, this.#redirect));
-    if (response === undefined || response.status >= 400) response = await requests.get(this.#url, headers);
+  async #get(requests: TimedRequests, range: string): Promise<HttpResponse> {
+    const { headers: others = {} } = this.#options;
+    const headers = { ...others, range };
+    const known = this.#redirect;
+    const direct = known && (await requests.get(this.#url, headers, known));
+    if (direct !== undefined && direct.status < 400) return direct;
+    if (this.#redirect === known) this.#redirect = undefined;
+    // The Hub must not see a range. A request for the whole file needs none, and saves asking for the redirect.
+    const omitsRange = isHubFile(this.#url) && range === 'bytes=0-';
+    if (!omitsRange && this.#redirect === undefined && !this.#isServedDirectly) await this.#resolve();
+    const response = await requests.get(this.#url, omitsRange ? others : headers, this.#redirect);
     this.#redirect = response.redirect;
+    this.#isServedDirectly = response.redirect === undefined && response.status < 400;
     return response;
+  }
+
+  /** Concurrent reads share one request. */
+  #resolve(): Promise<void> {
+    const ask = async () => {
+      using requests = new TimedRequests((this.#options.retry ?? defaultRetry).timeoutMs);
+      this.#redirect = await requests.resolve(this.#url, this.#options.headers);
+    };
+    this.#resolving ??= ask().finally(() => (this.#resolving = undefined));
+    return this.#resolving;
   }
 
   /** Checks a response, and returns the file offset of its body. Any error other than a ProgramError is retried. */
   #accept(response: HttpResponse, offset: number): number {
     const { status, headers } = response;
     if (isTransientStatus(status)) throw new TransientStatusError(response);
-    if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, status);
+    if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, response);
     const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers['content-range'] ?? '') ?? [];
     const length = headers['content-encoding'] === undefined ? headers['content-length'] : undefined;
     const size = status === 200 ? length : total;
@@ -199,6 +240,7 @@ export class HttpFile {
       this.#sizeBytes ??= Number(size);
       if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
     }
+    this.link = headers['link']?.toString();
     this.#etag ??= headers['etag'];
     this.#hasSentRange ||= status === 206;
     if (status === 206 && Number(first) !== offset) throw this.#invalid('the server sent the wrong range');
@@ -215,8 +257,17 @@ export class HttpFile {
 /** An HTTP error status that a retry cannot fix, such as 404. */
 export class HttpStatusError extends ProgramError {
   readonly status: number;
-  constructor(file: string, status: number) {
-    super('readFailed', `cannot read ${file}: HTTP ${status}; check the URL and headers`);
+  /** Whether the Hugging Face Hub has refused, as opposed to its CDN, a proxy or a firewall. */
+  readonly isHubRefusal: boolean;
+
+  constructor(file: string, { status, headers, redirect }: HttpResponse) {
+    const isRefusal = status === 401 || status === 403;
+    const { host } = redirect?.url ?? new URL(file);
+    const problem = isRefusal ? `HTTP ${status} from ${host}` : `HTTP ${status}`;
+    const firewall = isRefusal ? `, and that no firewall or proxy blocks ${host}` : '';
+    super('readFailed', `cannot read ${file}: ${problem}; check the URL and headers${firewall}`);
     this.status = status;
+    const isFromHub = redirect === undefined && (headers['x-error-message'] !== undefined || status === 401);
+    this.isHubRefusal = isRefusal && (headers['x-error-code'] === 'GatedRepo' || isFromHub);
   }
 }

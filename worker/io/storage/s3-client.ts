@@ -1,5 +1,6 @@
 import type { Agent } from 'node:http';
 import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
+import { Redactor } from '@hayate/crds/redact.ts';
 import type { NodeHttpHandler } from '@smithy/node-http-handler';
 import { agentFor, RequestError, settingsAdvice } from '../network.ts';
 import { enforceDeadline, withRetries } from './retry.ts';
@@ -83,15 +84,18 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
     maxAttempts: 1,
     requestHandler: await createHandler(),
     followRegionRedirects: true,
-    // Support self-hosted servers. Put the bucket in the URL path, because they rarely have a DNS name for each bucket.
-    // Omit the optional CRC headers, because many of these servers reject them.
+    // Self-hosted servers rarely have a DNS name for each bucket, so put the bucket in the URL path.
     forcePathStyle: Boolean(endpoint),
-    requestChecksumCalculation: 'WHEN_REQUIRED',
-    responseChecksumValidation: 'WHEN_REQUIRED',
+    // Checkpoints have digests of their own, and the checksum of an object cannot verify a range of it.
+    ...(!process.env['AWS_RESPONSE_CHECKSUM_VALIDATION'] && { responseChecksumValidation: 'WHEN_REQUIRED' }),
     ...overrides,
   };
-  const region = await new sdk.S3(config).config.region().catch(() => 'us-east-1');
-  return new sdk.S3({ ...config, region });
+  const { config: resolved } = new sdk.S3(config);
+  const region = await resolved.region().catch(() => 'us-east-1');
+  // Many self-hosted servers reject the optional CRC headers, whereas a bucket of AWS with Object Lock needs them.
+  const isCustom = Boolean(endpoint || (await resolved.serviceConfiguredEndpoint?.()));
+  const omitsChecksums = isCustom && !process.env['AWS_REQUEST_CHECKSUM_CALCULATION'];
+  return new sdk.S3({ ...(omitsChecksums && { requestChecksumCalculation: 'WHEN_REQUIRED' }), ...config, region });
 }
 
 /**
@@ -130,6 +134,14 @@ const transientNames = new Set([
   'IDPCommunicationErrorException',
 ]);
 
+const maxExplanationLength = 500;
+
+/** The server's own text, which names the missing permission. The SDK makes up `Unknown…` if there is none. */
+function explanationIn(message = ''): string {
+  if (message === '' || message.startsWith('Unknown')) return '';
+  return `: ${new Redactor(process.env).text(message).slice(0, maxExplanationLength).replace(/\.$/, '')}`;
+}
+
 /** A failed S3 request. `code` is an errno code if one applies, and otherwise the S3 error code. */
 export class S3Error extends Error {
   override readonly name = 'S3Error';
@@ -146,7 +158,7 @@ export class S3Error extends Error {
     // Drop the code ENOENT, so that a missing credentials file is not mistaken for a missing S3 object.
     const errno = codeOf(cause) === 'ENOENT' ? undefined : codeOf(cause);
     const advice = settingsAdvice(cause);
-    const problem = status >= 300 ? `${name} (HTTP ${status})` : message || errno;
+    const problem = status >= 300 ? `${name} (HTTP ${status})${explanationIn(message)}` : message || errno;
     super(advice === undefined ? problem : `${problem}; ${advice}`, { cause });
     const isMisconfigured = advice !== undefined || cause instanceof RequestError;
     const isNetworkError =

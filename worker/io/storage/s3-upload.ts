@@ -53,16 +53,21 @@ async function uploadParts(
 ): Promise<StagedFile> {
   const object = parseS3(file);
   const Metadata = { write: randomUUID() };
-  const created = await requests.send(file, (s3, options) =>
-    s3.createMultipartUpload({ ...object, Metadata }, options),
-  );
+  const created = await requests.send(file, async (s3, options) => {
+    // The SDK adds a checksum to each part by itself, but S3 needs to be told of it when the upload begins.
+    const hasChecksums = (await s3.config.requestChecksumCalculation()) === 'WHEN_SUPPORTED';
+    return await s3.createMultipartUpload(
+      { ...object, Metadata, ...(hasChecksums && { ChecksumAlgorithm: 'CRC32' }) },
+      options,
+    );
+  });
   const target = { ...object, UploadId: created.UploadId };
   const uploads: Promise<CompletedPart>[] = [];
   const start = (Body: Uint8Array) => {
     const PartNumber = uploads.length + 1;
     const part = requests
       .send(file, (s3, options) => s3.uploadPart({ ...target, PartNumber, Body }, options))
-      .then(({ ETag }) => ({ PartNumber, ETag }));
+      .then(({ ETag, ChecksumCRC32 }) => ({ PartNumber, ETag, ...(created.ChecksumAlgorithm && { ChecksumCRC32 }) }));
     // Avoid an unhandled rejection if the part fails before it is awaited.
     part.catch(() => {});
     uploads.push(part);

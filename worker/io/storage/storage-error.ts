@@ -45,7 +45,7 @@ export function storageError(
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
   const detail = isS3(directory) || code === 'ETIMEDOUT' ? (cause as Error).message : code;
   const why = isFull ? 'the disk is full' : (detail ?? String(cause));
-  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(cause, setting)}`;
+  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code, why) : fileSystemAdvice(cause, setting)}`;
   return new StorageError(isFull ? 'full' : 'failed', message, cause);
 }
 
@@ -80,7 +80,9 @@ function fileSystemAdvice(cause: unknown, setting: string): string {
   }
 }
 
-function s3Advice(code: string | undefined): string {
+function s3Advice(code: string | undefined, explanation: string): string {
+  if (explanation.includes('kms:')) return "grant kms:GenerateDataKey and kms:Decrypt on the bucket's key";
+  if (explanation.includes('Object Lock')) return 'set AWS_REQUEST_CHECKSUM_CALCULATION=WHEN_SUPPORTED';
   switch (code ?? '') {
     case 'ENOENT':
       return 'check the URL';

@@ -5,7 +5,13 @@ import { formatBytes } from '../../format.ts';
 import { nameOf } from '../../io/http.ts';
 import { checkRelative, confine } from '../../io/local-files.ts';
 import { RequestError } from '../../io/network.ts';
-import { defaultRetry, HttpFile, isTransientStatus, TimedRequests } from '../../io/storage/http-file.ts';
+import {
+  defaultRetry,
+  HttpFile,
+  isTransientStatus,
+  TimedRequests,
+  TransientStatusError,
+} from '../../io/storage/http-file.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { concatenate, memoryFile, type ReadableFile, rangesOf } from '../../io/storage/readable-file.ts';
@@ -63,8 +69,11 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   };
   using requests = new TimedRequests(timeoutMs);
   // Do not retry this request. The server may be reachable only from the workers, and `hayate validate` must not wait.
+  const target = await requests
+    .resolve(new URL(url))
+    .catch((error: Error) => (error instanceof TransientStatusError ? undefined : unavailable(error)));
   const { status, headers, body, redirect } = await requests
-    .get(new URL(url), { range: 'bytes=0-0' })
+    .get(new URL(url), { range: 'bytes=0-0' }, target)
     .catch(unavailable);
   if (![200, 206, 429].includes(status)) {
     const error = new Error(`the server responded with ${status}`);

@@ -46,8 +46,12 @@ describe('diagnose', () => {
       [{ host: { ...host, hasVerbs: false } }, /the image lacks libibverbs/],
       [after(warn('NET/IB : Unable to open device mlx5_0')), /cannot open mlx5_0/],
       [
-        after(info('NET/Plugin: Loaded net plugin Libfabric (v11)'), warn('NET/OFI No providers')),
-        /NET\/OFI No providers/,
+        after(
+          info('NET/Plugin: Loaded net plugin Libfabric (v11)'),
+          warn('NET/OFI No providers'),
+          warn('NET/OFI initialization failed'),
+        ),
+        /did not initialize \(NET\/OFI No providers\)/,
       ],
       [{ host: { ...host, adapters: [{ ...adapter, isActive: false }] } }, /no port of mlx5_0 is active/],
       [{ host: { ...host, adapters: [{ ...adapter, isEfa: true }] } }, /aws-ofi-nccl/],

@@ -127,7 +127,8 @@ function likelyCause(evidence: NetworkFacts): string {
       : `its node has ${names}, but the pod has no device in /dev/infiniband; request the node's RDMA resource in workers.template`;
   }
   if (hasPlugin(evidence)) {
-    const warning = lastMatch(evidence, /NCCL WARN (NET\/.+)/);
+    // The first warning has the cause, such as a missing library. The later ones only say that the plugin gives up.
+    const [warning] = evidence.log.flatMap((line) => /NCCL WARN (NET\/.+)/.exec(line)?.[1]?.trim() ?? []);
     return `NCCL's network plugin did not initialize${warning ? ` (${warning})` : ''}; set NCCL_DEBUG=INFO to see why`;
   }
   if (host.adapters.some(({ isEfa }) => isEfa))

@@ -19,7 +19,7 @@ describe('MlflowRun', function () {
   let uri: string;
   let calls: Call[];
   let problems: (string | undefined)[];
-  let fault: 'hangs' | 'resets' | number | undefined;
+  let fault: 'hangs' | 'resets' | 'checks hosts' | number | undefined;
 
   beforeEach(async () => {
     calls = [];
@@ -29,6 +29,8 @@ describe('MlflowRun', function () {
       const { authorization } = request.headers;
       const body = JSON.parse((await text(request)) || '{}');
       if (fault === 'resets') request.socket.destroy();
+      if (fault === 'checks hosts')
+        response.writeHead(403).end('Invalid Host header - possible DNS rebinding attack detected');
       const message = `no access for ${authorization}`;
       if (typeof fault === 'number') response.writeHead(fault).end(JSON.stringify({ error_code: 'NO', message }));
       if (fault !== undefined) return;
@@ -76,6 +78,7 @@ describe('MlflowRun', function () {
   for (const [kind, message] of [
     ['resets', /socket hang up|ECONNRESET/],
     [401, /status 401 \(check MLFLOW_TRACKING_TOKEN/],
+    ['checks hosts', /status 403 \(start the server with --allowed-hosts 127\.0\.0\.1:\d+\)/],
     [503, /status 503 \(no access for Bearer \*\*\*\)/],
   ] as const)
     it(`warns once if the server fails with ${kind}, and then sends every step and withdraws the warning`, async () => {

@@ -50,12 +50,15 @@ const refusal = z.object({ error_code: z.string(), message: z.string() });
 class RefusedError extends Error {
   readonly code: string | undefined;
 
-  constructor(method: string, status: number, body: unknown) {
-    const { error_code: code, message } = refusal.safeParse(body).data ?? {};
+  constructor(method: string, status: number, text: string, host: string) {
+    const { error_code: code, message } = refusal.safeParse(parseOptional(text)).data ?? {};
+    let detail = message?.slice(0, 300) ?? 'check MLFLOW_TRACKING_URI';
     // Do not quote the answer to bad credentials, because it may repeat them.
-    const isDenied = status === 401 || status === 403;
-    const advice = 'check MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD';
-    const detail = isDenied ? advice : (message?.slice(0, 300) ?? 'check MLFLOW_TRACKING_URI');
+    if (status === 401 || status === 403)
+      detail = 'check MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD';
+    // Since version 3.5, a server accepts only localhost and private addresses by default.
+    if (status === 403 && text.startsWith('Invalid Host header'))
+      detail = `start the server with --allowed-hosts ${host}`;
     super(`it answered ${method} with status ${status} (${detail})`);
     this.code = code;
   }
@@ -197,8 +200,9 @@ export class MlflowRun {
     const url = new URL(`${base}/api/2.0/mlflow/${method}`);
     try {
       const { status, body } = await httpCall(url, headers, signal, request && JSON.stringify(request));
-      const answer = parseOptional(String(await readAtMost(body, maxResponseBytes)));
-      if (status !== 200 || !isObject(answer)) throw new RefusedError(method.split('?')[0]!, status, answer);
+      const text = String(await readAtMost(body, maxResponseBytes));
+      const answer = parseOptional(text);
+      if (status !== 200 || !isObject(answer)) throw new RefusedError(method.split('?')[0]!, status, text, url.host);
       return answer;
     } catch (error) {
       throw signal.aborted ? new Error('it did not answer in time') : error;

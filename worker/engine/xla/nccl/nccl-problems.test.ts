@@ -86,6 +86,7 @@ describe('ncclProblem', () => {
         'NET/IB: Got completion from peer 10.0.0.7<41234> with status=IBV_WC_RETRY_EXC_ERR(12) opcode=IBV_WC_SEND(0) vendor_err=129 qp_num=7 hca mlx5_2',
       ],
       [system, 'Call to ibv_modify_qp failed with 110 Connection timed out, on dev mlx5_0:1'],
+      [remote, 'NET/gIB : Got completion from peer 10.0.0.7<41234> with status=12 opcode=0 len=0 vendor err 129'],
       [system, 'NET/OFI Request 0x7f completed with error. RC: 103'],
       [system, 'ncclOsSocketPollConnect to 10.0.0.7<41234> failed with error No route to host'],
     ]) {

@@ -80,7 +80,7 @@ export const reachAdvice = 'let workers reach each other on all ports, and check
 /** Errors that indicate a network fault. Closed or refused connections are not listed: they mean that a peer exited. */
 const networkErrors = [
   {
-    pattern: /NET\/(?:IB|OFI)|ibv_\w+/,
+    pattern: /NET\/(?:g?IB|OFI)|ibv_\w+/,
     advice:
       'check the links and switch ports of the adapters in the message, and for RoCE also NCCL_IB_GID_INDEX and flow control',
   },

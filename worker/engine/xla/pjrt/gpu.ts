@@ -24,7 +24,8 @@ function driverVersion(driver: Pick<XlaAddon, 'driverVersion'>): number {
   try {
     return driver.driverVersion();
   } catch (cause) {
-    const advice = 'install driver 580 or newer, and in a container the NVIDIA Container Toolkit';
+    const advice =
+      "install driver 580 or newer, and in a container the NVIDIA Container Toolkit; if NVIDIA's runtime is not the node's default, a pod also needs runtimeClassName: nvidia in workers.template.spec";
     throw new Error(`${(cause as Error).message}; ${advice}`, { cause });
   }
 }

@@ -7,7 +7,10 @@ import { join } from 'node:path';
 
 export const commit = 'c0'.repeat(20);
 
-/** Serves a folder as the revisions `main` and `refs/pr/1` of every model of one owner. */
+/**
+ * Serves a folder as the revisions `main` and `refs/pr/1` of every model of one owner. As on the Hub, a listing has
+ * pages, and weights come from a CDN on another origin, under a URL that is signed for the range of its request.
+ */
 export class HubServer {
   /** Names of the files that were requested to their end. */
   readonly downloads: string[] = [];
@@ -26,6 +29,15 @@ export class HubServer {
   readonly limits: number[] = [];
   /** This many of the next requests get 503. */
   failures = 0;
+  /** The names of the files for which the Hub was asked, which counts toward its rate limit. */
+  readonly resolves: string[] = [];
+  /** The CDN refuses the URLs that were signed before this number changed. */
+  signingKey = 0;
+  cdnRefusals = 0;
+  /** Makes the CDN refuse every request, as a firewall would. */
+  isCdnBlocked = false;
+  cdnHost = '';
+  readonly #cdn = createServer((request, response) => this.#respondAsCdn(request, response));
   readonly #folder: string;
   readonly #repository: { owner: string; sha: string };
   readonly #server = createServer((request, response) => this.#respond(request, response));
@@ -38,14 +50,17 @@ export class HubServer {
   /** Returns the endpoint. */
   async listen(host = '127.0.0.1'): Promise<string> {
     await once(this.#server.listen(0, host), 'listening');
+    await once(this.#cdn.listen(0, host), 'listening');
+    this.cdnHost = `${host}:${(this.#cdn.address() as AddressInfo).port}`;
     return `http://${host}:${(this.#server.address() as AddressInfo).port}`;
   }
 
   close(): void {
-    this.#server.close().closeAllConnections();
+    for (const server of [this.#server, this.#cdn]) server.close().closeAllConnections();
   }
 
-  #respond({ url = '', headers }: IncomingMessage, response: ServerResponse): void {
+  #respond({ url: target = '', method, headers }: IncomingMessage, response: ServerResponse): void {
+    const { pathname: url, searchParams } = new URL(target, 'http://hub');
     const { owner } = this.#repository;
     const sha = this.formerCommits.find((former) => url.includes(former)) ?? this.#repository.sha;
     const pattern = `/${owner}/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${sha})(?:/(.+))?$`;
@@ -56,10 +71,33 @@ export class HubServer {
     else if (this.failures-- > 0) response.writeHead(503).end();
     else if (route === undefined) response.writeHead(404).end();
     else if (route === 'revision') response.end(JSON.stringify({ sha }));
-    else if (route === 'tree') response.end(JSON.stringify(this.#tree(name)));
+    else if (route === 'tree') this.#listPage(name, url, Number(searchParams.get('cursor')), response);
     else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
-      response.writeHead(401).end();
-    else this.#download(name, headers.range, response);
+      response.writeHead(401, { 'x-error-code': 'GatedRepo', 'x-error-message': 'Access is restricted' }).end();
+    else {
+      this.resolves.push(name);
+      const signature = new URLSearchParams({ key: String(this.signingKey), range: headers.range ?? '' });
+      const location = `http://${this.cdnHost}/${name}?${signature}`;
+      if (name.endsWith('.safetensors')) response.writeHead(302, { location }).end();
+      else if (method === 'HEAD') response.end();
+      else this.#download(name, headers.range, response);
+    }
+  }
+
+  #respondAsCdn({ url = '', headers: { range } }: IncomingMessage, response: ServerResponse): void {
+    const { pathname, searchParams } = new URL(url, 'http://cdn');
+    const isSigned =
+      searchParams.get('key') === String(this.signingKey) && ['', range].includes(searchParams.get('range')!);
+    if (isSigned && !this.isCdnBlocked) return this.#download(pathname.slice(1), range, response);
+    this.cdnRefusals += 1;
+    response.writeHead(403).end();
+  }
+
+  #listPage(subfolder: string, path: string, start: number, response: ServerResponse): void {
+    const entries = this.#tree(subfolder);
+    const end = start + 3;
+    if (end < entries.length) response.setHeader('link', `<https://hub.test${path}?cursor=${end}>; rel="next"`);
+    response.end(JSON.stringify(entries.slice(start, end)));
   }
 
   #download(name: string, range = '', response: ServerResponse): void {

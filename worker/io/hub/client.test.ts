@@ -1,0 +1,87 @@
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { DataServer } from '../../data/testing/data-server.ts';
+import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
+import { readBytes } from '../storage/readable-file.ts';
+import { HubClient } from './client.ts';
+import { datasetResolver } from './dataset.ts';
+
+describe('A model on the Hub', () => {
+  const content = randomBytes(5000);
+  const weights = { name: 'model.safetensors', bytes: content.length, oid: '' };
+  let folder: string;
+  let hub: HubServer;
+  let client: HubClient;
+  beforeEach(async () => {
+    folder = mkdtempSync(path.join(tmpdir(), 'hayate-hub-'));
+    writeFileSync(path.join(folder, weights.name), content);
+    hub = new HubServer(folder);
+    client = new HubClient('model', 'test/tiny', { HF_ENDPOINT: await hub.listen(), HF_TOKEN: '' });
+  });
+  afterEach(() => {
+    hub.close();
+    rmSync(folder, { recursive: true });
+  });
+  const starts = Array.from({ length: 50 }, (_, index) => 100 * index);
+
+  it('is resolved once for 50 reads, and once more when its signed URL has expired', async () => {
+    const file = client.openRanges(commit, weights);
+    const readAll = async () => Buffer.concat(await Promise.all(starts.map((start) => readBytes(file, start, 100))));
+    assert.deepEqual(await readAll(), content);
+    for (const start of starts)
+      assert.deepEqual(await readBytes(file, start, 100), content.subarray(start, start + 100));
+    assert.deepEqual([hub.resolves.length, hub.cdnRefusals], [1, 0]);
+    hub.signingKey += 1;
+    assert.deepEqual(await readAll(), content);
+    assert.equal(hub.resolves.length, 2);
+  });
+
+  for (const connections of [1, 8])
+    it(`is resolved once for a download over ${connections} connections`, async () => {
+      await client.download(commit, weights, path.join(folder, 'copy'), { connections, onBytes() {} });
+      assert.deepEqual(
+        [readFileSync(path.join(folder, 'copy')), hub.resolves.length, hub.cdnRefusals],
+        [content, 1, 0],
+      );
+    });
+
+  it('counts as gated only if the Hub itself refuses it', async () => {
+    const read = () => readBytes(client.openRanges(commit, weights), 0, 8);
+    hub.isCdnBlocked = true;
+    await assert.rejects(
+      read(),
+      ({ message }: Error) => message.includes(`HTTP 403 from ${hub.cdnHost};`) && !/gated/.test(message),
+    );
+    hub.status = 403;
+    await assert.rejects(read(), /HTTP 403 from 127\.0\.0\.1:\d+; .* firewall/);
+    Object.assign(hub, { status: undefined, token: 'secret' });
+    await assert.rejects(read(), /test\/tiny is gated; request access/);
+  });
+
+  it('is listed over all pages', async () => {
+    const names = starts.slice(0, 10).map((start) => `part-${start}.json`);
+    for (const name of names) writeFileSync(path.join(folder, name), '{}');
+    const { files } = await client.listModel('main', false, 'other');
+    assert.deepEqual(files.map(({ name }) => name).sort(), [weights.name, ...names].sort());
+  });
+});
+
+describe('A dataset on the Hub', () => {
+  it('has all files that match a glob, although siblings lacks some, and lists only their folder', async () => {
+    const server = await DataServer.start();
+    using _ = { [Symbol.dispose]: () => server.close() };
+    const english = [0, 1, 2, 3, 4].map((index) => `data/en/part ${index}/rows.json`);
+    server.listDataset('a/b', ['main'], commit, ['README.md', 'data/fr/0.json', ...english]);
+    const resolve = datasetResolver({ HF_ENDPOINT: server.url('') }, async (_name, proposed) => proposed, assert.fail);
+    const expected = english.map((name) => `hf://datasets/a/b@${commit}/${name}`);
+    assert.deepEqual(await resolve('hf://datasets/a/b/data/en/**/*.json'), expected);
+    assert.deepEqual(
+      server.requests.filter(({ url }) => !/revision|\/data\/en\?/.test(url!)),
+      [],
+    );
+    await assert.rejects(resolve('hf://datasets/a/b/data/de/*.json'), /no data files match .* has data\/fr\/0\.json/);
+  });
+});
