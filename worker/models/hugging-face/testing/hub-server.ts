@@ -77,7 +77,7 @@ export class HubServer {
     else {
       this.resolves.push(name);
       const signature = new URLSearchParams({ key: String(this.signingKey), range: headers.range ?? '' });
-      const location = `http://${this.cdnHost}/${name}?${signature}`;
+      const location = `http://${this.cdnHost}/${name}?${signature.toString()}`;
       if (name.endsWith('.safetensors')) response.writeHead(302, { location }).end();
       else if (method === 'HEAD') response.end();
       else this.#download(name, headers.range, response);
