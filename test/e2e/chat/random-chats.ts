@@ -21,8 +21,10 @@ interface Entry {
   /** As a client would send it, without the reasoning. */
   sent: { role: string; content: string; tool_calls?: object[] };
   reasoning?: string | undefined;
-  /** Whether the answer is a raw output. Its reasoning is then a part of `sent.content`, and `reasoning` is unset. */
-  isRawOutput?: boolean;
+  /** The content of an answer whose `reasoning` is written with only a closing tag. */
+  rawOutput?: string;
+  /** Whether the answer has two closing tags. Its reasoning is then a part of `sent.content`, and `reasoning` is unset. */
+  hasTwoTags?: boolean;
   isTrained?: boolean;
 }
 
@@ -52,13 +54,16 @@ export function chatOf({ hasSystem, hasTools, exchanges }: Plan): Entry[] {
   };
   const assistant = ({ reasoning: form, mask }: Plan['exchanges'][number]['answer'], content: string): Entry => {
     const isTrained = Object.keys(mask).length === 0;
-    if (form === 'oneTag' || form === 'twoTags') {
-      const output = rawOutputOf(text(), content);
-      const sent = { role: 'assistant', content: form === 'twoTags' ? `${output}</think>${text()}` : output };
-      return { given: { ...sent, ...mask }, sent, isRawOutput: true, isTrained };
+    if (form === 'twoTags') {
+      const sent = { role: 'assistant', content: `${rawOutputOf(text(), content)}</think>${text()}` };
+      return { given: { ...sent, ...mask }, sent, hasTwoTags: true, isTrained };
     }
     const sent = { role: 'assistant', content };
     const reasoning = form && text();
+    if (form === 'oneTag') {
+      const rawOutput = rawOutputOf(reasoning, content);
+      return { given: { ...sent, content: rawOutput, ...mask }, sent, reasoning, rawOutput, isTrained };
+    }
     const thought = form === 'inline' ? { content: inline(reasoning, content) } : form && { [form]: reasoning };
     return { given: { ...sent, ...thought, ...mask }, sent, reasoning, isTrained };
   };
@@ -102,13 +107,17 @@ function requestsFor(entries: readonly Entry[], variables: object): object[] {
       ],
     }),
   ];
-  return forms.slice(0, entries.some(({ reasoning }) => reasoning) ? undefined : 1).map((form) => {
-    const messages = entries.map(({ sent, reasoning }) => ({
-      ...sent,
-      ...(reasoning && form(reasoning, sent.content)),
-    }));
-    return { ...variables, messages };
-  });
+  // A raw output may also be sent as it was generated, with or without the tag that ended its prompt.
+  const rawOpenings = entries.some(({ rawOutput }) => rawOutput) ? [undefined, '', '<think>\n'] : [undefined];
+  return forms.slice(0, entries.some(({ reasoning }) => reasoning) ? undefined : 1).flatMap((form) =>
+    rawOpenings.map((opening) => {
+      const messages = entries.map(({ sent, reasoning, rawOutput }) => {
+        if (rawOutput !== undefined && opening !== undefined) return { ...sent, content: opening + rawOutput };
+        return { ...sent, ...(reasoning && form(reasoning, sent.content)) };
+      });
+      return { ...variables, messages };
+    }),
+  );
 }
 
 /** The requests that render the last of `entries`, which is an answer, and its prompt. */
@@ -118,7 +127,7 @@ export function turnOf(entries: readonly Entry[], variables: object) {
   const promptsWith = (more: object) => requestsFor(earlier, { ...variables, ...more, add_generation_prompt: true });
   const finished = { ...variables, add_generation_prompt: false };
   const asText = { ...entry.sent, content: (entry.reasoning ?? '') + entry.sent.content.replaceAll('</think>', '') };
-  const mayReason = entry.reasoning !== undefined || entry.isRawOutput;
+  const mayReason = entry.reasoning !== undefined || entry.hasTwoTags;
   const requests = {
     defaultPrompts: promptsWith({}),
     thinkingPrompts: promptsWith({ enable_thinking: true }),
@@ -134,10 +143,10 @@ export function allowedPrompts(
   { entry, requests }: ReturnType<typeof turnOf>,
   textsOf: (requests: object[]) => string[],
 ): string[] {
-  const { reasoning, isRawOutput } = entry;
+  const { reasoning, hasTwoTags } = entry;
   const thinkingPrompts = textsOf(requests.thinkingPrompts);
-  if (isRawOutput) {
-    // A raw output has reasoning only if the template itself writes the whole output into a think block.
+  if (hasTwoTags) {
+    // Such an answer has reasoning only if the template itself writes the whole answer into a think block.
     const withoutSpace = (text: string) => text.replaceAll(/\s/g, '');
     const block = withoutSpace(`<think>${entry.sent.content}`);
     const isThought = textsOf(requests.thinkingChats).some((chat) => withoutSpace(chat).includes(block));

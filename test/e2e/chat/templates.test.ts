@@ -40,8 +40,8 @@ const mayRefuse = [
 
 /** The kinds of chat that other templates may refuse. A refusal is the error's message and the chat as JSON. */
 const documentedRefusals = [
-  // A raw output, whose reasoning these templates remove.
-  { name: /^(deepseek_r1_distill|deepseekv3)$/, refusal: /leaves out the reasoning.*"the zq\d+x é\.\\n<\/think>/ },
+  // Any reasoning, which these templates write only beside a tool call.
+  { name: /^gemma4(_v[2-46-9])?(_training)?$/, refusal: /this early chat template of Gemma 4/ },
   // A raw output with a second closing tag.
   { name: /^(glm4_7|glm5)(_training)?$/, refusal: /leaves out the reasoning.*<\/think>the zq/ },
   // A tool call with both text and reasoning.
@@ -225,9 +225,9 @@ function check(
 /** Checks that a pair is trained if each of its answers is, and that its two answers have the same prompt. */
 function checkPair(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: Plan): void {
   const entries = chatOf(plan);
-  const { sent, reasoning } = entries.pop()!;
+  const { sent, reasoning, rawOutput } = entries.pop()!;
   const row = { prompt: entries.map(({ given }) => given), tools: plan.hasTools ? tools : null };
-  const chosen = [{ ...sent, reasoning_content: reasoning }];
+  const chosen = [{ ...sent, ...(rawOutput ? { content: rawOutput } : { reasoning_content: reasoning }) }];
   const rejected = [{ role: 'assistant', content: 'the zq1001x é.', reasoning_content: plan.rejectedReasoning }];
   // The caller checks which chats a template may refuse.
   if (![chosen, rejected].every((completion) => isAccepted(encoder, { ...row, completion }))) return;
@@ -439,9 +439,8 @@ describe("TRL's chat templates", function () {
       for (const { steps } of samples.flatMap(({ exchanges }) => exchanges))
         for (const each of steps) {
           each.hasText = false;
-          // To these templates, the reasoning of a raw output is text too.
-          if (each.answer.reasoning === 'oneTag' || each.answer.reasoning === 'twoTags')
-            each.answer.reasoning = 'inline';
+          // An answer with two closing tags is text too.
+          if (each.answer.reasoning === 'twoTags') each.answer.reasoning = 'inline';
         }
       assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
     });
