@@ -81,11 +81,19 @@ function loadingRules(tree: LayerTree, originOf: OriginOf, randomWeights: readon
   const isOwnState = ({ layer, isTrainable, isFrozen }: PlacedWeight) => isCustom(layer) && !isTrainable && !isFrozen;
   const changed = tree.weights.filter((weight) => former.get(weight.variable) !== nameOf(weight) || isOwnState(weight));
   const fixed = tree.weights.filter((weight) => !originOf(weight.variable).trainable && !isOwnState(weight));
+  // A file may come from a layer without a bias, which computes the same as one whose bias stays 0.
+  const isZeroBias = ({ variable }: PlacedWeight) =>
+    variable.originalName.endsWith('/bias') &&
+    variable
+      .read()
+      .dataSync()
+      .every((value) => value === 0);
+  const needed = fixed.filter((weight) => !isZeroBias(weight)).map(nameOf);
   // A bidirectional layer runs copies of the layer that the program has made.
   const defaulted = tree.nodes.filter(({ layer }) => hasDefaultGates((layer as { layer?: object }).layer ?? layer));
   return {
     formerNames: Object.fromEntries(changed.map((weight) => [nameOf(weight), former.get(weight.variable) ?? ''])),
-    required: fixed.map(nameOf).filter((name) => !randomWeights.some((pattern) => matchesPattern(pattern, name))),
+    required: needed.filter((name) => !randomWeights.some((pattern) => matchesPattern(pattern, name))),
     withDefaultGates: defaulted.flatMap(({ weights }) => weights.map(nameOf)),
   };
 }

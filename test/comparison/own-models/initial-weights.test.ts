@@ -51,10 +51,19 @@ describe('initialWeights', () => {
     const file = [tensor('backbone.weight', 2, 3), tensor('head.bias', 1)];
     await assert.rejects(
       match(layers, file),
-      /lacks the frozen weights back_bone\/kernel, back_bone\/bias, .* also has backbone\.weight; .*randomWeights: \['back_bone\/\*'\]$/,
+      /lacks the frozen weights back_bone\/kernel, which .* also has backbone\.weight; .*randomWeights: \['back_bone\/\*'\]$/,
     );
     const { missing, missingFrozen } = await match(layers, file, { randomWeights: ['back_bone/*'] });
     assert.deepEqual([missing, missingFrozen], [['back_bone/kernel', 'back_bone/bias', 'head/kernel'], []]);
+  });
+
+  it('may lack the bias of a frozen layer, if that bias is 0', async () => {
+    const layers = (biasInitializer: 'zeros' | 'ones') => () => [
+      tf.layers.dense({ name: 'backbone', units: 2, trainable: false, biasInitializer }),
+    ];
+    const file = [tensor('backbone.weight', 2, 3)];
+    assert.deepEqual((await match(layers('zeros'), file)).matched, ['backbone/kernel']);
+    await assert.rejects(match(layers('ones'), file), /lacks the frozen weights backbone\/bias/);
   });
 
   const wrappings = {
