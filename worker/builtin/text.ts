@@ -79,7 +79,10 @@ interface TextTask<P> {
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
-/** The usual limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut anywhere. */
+/**
+ * The usual limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut
+ * anywhere.
+ */
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 

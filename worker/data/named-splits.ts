@@ -105,7 +105,8 @@ function refuseHeldOutFiles(selection: Selection): void {
 
 /**
  * Throws ProgramError if the files of a folder or glob belong to several splits, or if some of them are held out. Warns
- * if they only may be, and if the files of one split lie beside files of no split, which `load_dataset` would leave out.
+ * if they only may be, and if the files of one split lie beside files of no split, which `load_dataset` would leave
+ * out.
  * @param isValidation whether the files are known to be validation data, which may have held-out names
  */
 export function refuseMixedFiles(selection: Selection, isValidation = false): void {

@@ -61,7 +61,9 @@ export interface DataScope {
   split?: ContentSplit;
   /** Describes the text datasets that have been opened so far. */
   text?: TrainingText;
-  /** How long the job trains. Loader threads lack it, so share what follows from it with {@link sharedAcrossThreads}. */
+  /**
+   * How long the job trains. Loader threads lack it, so share what follows from it with {@link sharedAcrossThreads}.
+   */
   length?: Length | undefined;
   /** The texts of {@link noteNewDefault}. */
   newDefaults: Set<string>;

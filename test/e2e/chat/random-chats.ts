@@ -23,7 +23,9 @@ interface Entry {
   reasoning?: string | undefined;
   /** The content of an answer whose `reasoning` is written with only a closing tag. */
   rawOutput?: string;
-  /** Whether the answer has two closing tags. Its reasoning is then a part of `sent.content`, and `reasoning` is unset. */
+  /**
+   * Whether the answer has two closing tags. Its reasoning is then a part of `sent.content`, and `reasoning` is unset.
+   */
   hasTwoTags?: boolean;
   isTrained?: boolean;
 }

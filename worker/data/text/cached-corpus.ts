@@ -29,7 +29,9 @@ interface CacheRequest extends CorpusRequest {
   ruleVersions: readonly number[];
 }
 
-/** Reads a corpus from the token cache. If it is not there, fetches it from the job's storage or rank 0, or makes it. */
+/**
+ * Reads a corpus from the token cache. If it is not there, fetches it from the job's storage or rank 0, or makes it.
+ */
 export async function loadCached(request: CacheRequest) {
   const { files } = request;
   let folder: string;

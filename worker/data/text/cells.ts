@@ -71,7 +71,9 @@ export class Cells {
     return this.#messageColumns.includes(column) || (this.isCsv && looksLikeMessages(cell));
   }
 
-  /** Reads the cells as messages if all of them are such strings of JSON. One alone may be text that is to be learned. */
+  /**
+   * Reads the cells as messages if all of them are such strings of JSON. One alone may be text that is to be learned.
+   */
   detectMessages(columns: readonly string[]): void {
     if (this.isCsv || !columns.every((column) => isJsonOfMessages(this.peek(column)))) return;
     this.#messageColumns = columns;

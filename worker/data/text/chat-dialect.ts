@@ -204,7 +204,8 @@ export function unwrappedResult({ role, content }: Message, { resultTags }: Dial
 }
 
 /**
- * Puts an answer's reasoning, the arguments of its tool calls, and a tool's result into the form that the template reads.
+ * Puts an answer's reasoning, the arguments of its tool calls, and a tool's result into the form that the template
+ * reads.
  * @throws ProgramError if the answer has reasoning that the template cannot put into the model's place for it
  */
 export function inDialect({ message, isRawOutput }: Turn, dialect: Dialect): Message {

@@ -184,8 +184,9 @@ export class ChatTemplate {
   }
 
   /**
-   * Whether a prompt and its answer have been rendered with this template already. They then begin with its first marker,
-   * or meet at the text that leads from a question to its answer. A prompt that only mentions a marker has neither.
+   * Whether a prompt and its answer have been rendered with this template already. They then begin with its first
+   * marker, or meet at the text that leads from a question to its answer. A prompt that only mentions a marker has
+   * neither.
    */
   isAppliedTo(prompt: string, answer: string): boolean {
     const { firstMarker, beforeAnswer } = this.#selectDialect({});

@@ -182,7 +182,9 @@ function selectsByLabel(cells: Cells, format: TextFormat, prompt: string, comple
   throw cells.error('label', 'is not true, false, 1 or 0', 'correct it, or remove label from columns');
 }
 
-/** Matches the cells of a column such as Llama-Nemotron's `reasoning`, which says only whether or how much to reason. */
+/**
+ * Matches the cells of a column such as Llama-Nemotron's `reasoning`, which says only whether or how much to reason.
+ */
 const reasoningSwitch = /^(on|off|true|false|yes|no|none|null|nan|enabled|disabled|auto|low|medium|high|[-+.\d]*)$/i;
 
 /** Gives the row's only answer the reasoning from a column, unless the answer has its own. */

@@ -122,8 +122,8 @@ export function countSamples(rows: SequenceIndex, request: PackingRequest): numb
 }
 
 /**
- * Returns the `sequenceLength` that each row needs to stay whole: that of its longest sequence, or for a preference pair
- * that of all its sequences. Plain text needs 0, because it is split over several samples.
+ * Returns the `sequenceLength` that each row needs to stay whole: that of its longest sequence, or for a preference
+ * pair that of all its sequences. Plain text needs 0, because it is split over several samples.
  */
 export function neededLengths({ ends, rows, kinds }: CorpusIndex, numRows: number, arePairs: boolean): Uint32Array {
   const needed = new Uint32Array(shared(numRows, 4));

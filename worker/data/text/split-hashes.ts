@@ -8,8 +8,8 @@ type Source = Omit<RowHashes, 'rowHashes'>;
  *
  * - Chats that differ only in their system messages get hashes that cover these messages. Their input is probably
  *   there, and all rows with one answer would otherwise be held out together.
- * - Pairs with one prompt get the hash of one of them, so that no trained prompt is validated. It is not the hash of the
- *   prompt, because a lone pair must keep the hash of its chat, which an earlier stage has held out too.
+ * - Pairs with one prompt get the hash of one of them, so that no trained prompt is validated. It is not the hash of
+ *   the prompt, because a lone pair must keep the hash of its chat, which an earlier stage has held out too.
  */
 export function groupedHashes(sources: readonly Source[]): Float64Array[] {
   const grouped = sources.map(({ splitHashes }) => {

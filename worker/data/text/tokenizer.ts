@@ -165,8 +165,8 @@ function separateAddedTokens({ model }: HuggingFaceTokenizer, json: TokenizerJso
 }
 
 /**
- * Makes a normalizer lowercase each letter on its own, as the Python library does. JavaScript's `toLowerCase` would turn
- * a Σ at the end of a word into ς instead of σ.
+ * Makes a normalizer lowercase each letter on its own, as the Python library does. JavaScript's `toLowerCase` would
+ * turn a Σ at the end of a word into ς instead of σ.
  */
 function withPlainSigma(step: unknown): unknown {
   if (!isObject(step)) return step;
