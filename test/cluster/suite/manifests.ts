@@ -191,8 +191,8 @@ describe('A manifest', () => {
     writeFileSync(configFile, JSON.stringify({ ...JSON.parse(readFileSync(configFile, 'utf8')), mystery: 1 }));
     const refusal = await fromPretrained(folder.path).then(String, String);
     const config = /(config: '.*') in a manifest/.exec(refusal)![1];
-    const guide = readFileSync(path.join(root, 'docs/guides/hugging-face.md'), 'utf8');
-    const columns = /templated rows still have that column[^`]+`([^`]+)`/.exec(guide)![1];
+    const guide = readFileSync(path.join(root, 'docs/reference/manifests.md'), 'utf8');
+    const columns = /\| ignore \[a column\][^`]+`([^`]+)`/.exec(guide)![1];
 
     const hub = new HubServer(folder.path, { owner: 'owner', sha: commit });
     using _hub = { [Symbol.dispose]: () => hub.close() };
