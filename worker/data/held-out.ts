@@ -31,27 +31,51 @@ export interface RandomValidation {
   callAgain: (stream: ValidationDraw['stream']) => Promise<Dataset>;
   /** The training data, in a form that can be read without harm. Undefined unless `data` has drawn numbers too. */
   training: Dataset | undefined;
+  /** Calls `data` once more, for its side effects. */
+  callTrainingAgain: () => Promise<unknown>;
 }
 
 /** Throws {@link NotHeldOutError} if `validation.data` returns other samples in each call. */
-export async function chooseValidationDraw({ first, callAgain, training }: RandomValidation): Promise<ValidationDraw> {
+export async function chooseValidationDraw(validation: RandomValidation): Promise<ValidationDraw> {
+  const { first, callAgain, training } = validation;
   const leading = await leadingInputs(first);
   const second = await callAgain('data');
   const isRepeatable = checksumsOf(leading) === checksumsOf(await leadingInputs(second));
   if (!isRepeatable && (await contentOf(await callAgain('data'))) !== (await contentOf(await callAgain('data')))) {
     throw new NotHeldOutError(
       'badData',
-      'validation.data returns other samples each time that it is called, so it validates on training samples if data splits the same array; do not shuffle a shared array in place, but a copy, as in const rows = [...allRows], or split with randomSplit',
+      'validation.data returns other samples each time that it is called, so it validates on training samples if data splits the same array; do not shuffle a shared array in place, but a copy, as in const rows = [...allRows] in both functions, or split with randomSplit',
     );
   }
   const kept: ValidationDraw = { stream: 'data', isRepeatable };
   const probes = leading.slice(0, training?.numSamples);
   const values = probes.reduce((sum, { length }) => sum + length, 0);
-  if (training === undefined || values < minComparedValues || (await shareIn(training, probes)) < 1) return kept;
+  if (training === undefined) return kept;
+  const share = await shareIn(training, probes);
+  if (share > 0 && isRepeatable) await rejectShuffleInData(validation, leading);
+  if (values < minComparedValues || share < 1) return kept;
   // The validation samples are training samples. If they still are with other random numbers, the numbers only select
   // them, and the program means it. Otherwise the numbers generate them, and validation needs numbers of its own.
   const others = await leadingInputs(await callAgain('validation'));
   return (await shareIn(training, others)) < 0.25 ? { stream: 'validation', isRepeatable } : kept;
+}
+
+/**
+ * Throws {@link NotHeldOutError} if `validation.data` draws its samples from an array that `data` shuffles in place.
+ * The same random numbers then give the two functions different orders.
+ */
+async function rejectShuffleInData(
+  { callAgain, callTrainingAgain }: RandomValidation,
+  leading: readonly BatchData[],
+): Promise<void> {
+  const drawsSamples = (await contentOf(await callAgain('data'))) !== (await contentOf(await callAgain('validation')));
+  if (!drawsSamples) return;
+  await callTrainingAgain();
+  if (checksumsOf(leading) === checksumsOf(await leadingInputs(await callAgain('data')))) return;
+  throw new NotHeldOutError(
+    'badData',
+    'data shuffles an array in place from which validation.data then draws, so validation would measure training samples; shuffle a copy, as in const rows = [...allRows] in both functions, or split with randomSplit',
+  );
 }
 
 /** Throws {@link NotHeldOutError} if two `tf.data` datasets are the parts of a shuffle whose order is not fixed. */

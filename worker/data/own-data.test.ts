@@ -125,6 +125,26 @@ describe('Validation data', () => {
       assertHeldOut(await split((tf) => shuffled(tf, [...allRows])));
     });
 
+    it(`${kind} is refused if only it shuffles a copy, and data shuffles the array in place`, async () => {
+      const allRows = ids(0, 40);
+      await assert.rejects(
+        read(
+          ({ tf }) => datasetOf(shuffled(tf, allRows).slice(0, 32)),
+          ({ tf }) => datasetOf(shuffled(tf, [...allRows]).slice(32)),
+        ),
+        /data shuffles an array in place.*const rows = \[\.\.\.allRows\] in both functions/,
+      );
+    });
+
+    it(`${kind} may shuffle the part that data has left over, also if samples repeat`, async () => {
+      const allRows = ids(0, 40).map((id) => id % 4);
+      const { trained, validated } = await read(
+        ({ tf }) => datasetOf(shuffled(tf, allRows).slice(0, 32)),
+        ({ tf }) => datasetOf(shuffled(tf, allRows.slice(32))),
+      );
+      assert.deepEqual(sorted([...trained, ...validated]), sorted(allRows));
+    });
+
     it(`${kind} may shuffle an array of its own in place`, async () => {
       const [training, validation] = [ids(0, 32), ids(32, 40)];
       assertHeldOut(

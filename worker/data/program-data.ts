@@ -290,7 +290,8 @@ export class ProgramData implements DataSource {
     // One function for both means validating on the training data.
     const isSame = (this.#program.data as unknown) === this.#program.validation?.data;
     const training = this.#randomness.isCallRandom && !isSame ? readable : undefined;
-    return chooseValidationDraw({ first, callAgain, training });
+    const callTrainingAgain = () => withScope(scope, () => callData(this.#program, this.#context));
+    return chooseValidationDraw({ first, callAgain, training, callTrainingAgain });
   }
 
   async *training(
