@@ -174,6 +174,6 @@ function notRebuilt(nodes: readonly LayerNode[], outcome: string): GraphError {
   const names = [...new Set(nodes.map(({ layer }) => layer.getClassName()))].join(' or ') || 'the model';
   return new GraphError(
     'unsupported',
-    `the export would not predict what the job trains, because rebuilding ${names} from its config ${outcome}; give the constructor one object of settings, pass it to super, and return each setting from getConfig() { return { ...super.getConfig(), setting: this.setting }; }. Use camelCase for settings that are strings, and this.addWeight for random tensors`,
+    `the export would not predict what the job trains, because rebuilding ${names} from its config ${outcome}; give the constructor one object of settings, pass it to super, and return each setting from getConfig() { return { ...super.getConfig(), setting: this.setting }; }. Settings are saved as JSON, and loading changes snake_case to camelCase, so use camelCase in their names and strings. Create inner layers and functions inside the class, with one className for each class, and use this.addWeight for random tensors`,
   );
 }

@@ -135,6 +135,47 @@ describe('A custom layer', () => {
     assert.equal(run.needsHayate, false);
   });
 
+  it('is refused if a setting is named in snake_case, and follows the advice', async () => {
+    const layerWith = (setting: string) => {
+      class Named extends Scale {
+        static override className = 'Named';
+        constructor(settings: Record<string, number>) {
+          super({ ...settings, factor: settings[setting] ?? 1 });
+        }
+        override getConfig() {
+          return { ...super.getConfig(), [setting]: this.factor };
+        }
+      }
+      tf.serialization.registerClass(Named);
+      return new Named({ [setting]: 0.5 });
+    };
+    await refusal(() => layerWith('d_model'), /rebuilding Named .* use camelCase in their names/);
+    assertPredictsAsValidated(await trainOwn(() => around(layerWith('dModel')), rows), rows);
+  });
+
+  it('is refused if it is given a layer or a function, with advice to create those itself', async () => {
+    class Lambda extends tf.layers.Layer {
+      static className = 'Lambda';
+      compute: (x: Tensor) => Tensor;
+      constructor(settings: { compute: (x: Tensor) => Tensor }) {
+        super(settings as object);
+        this.compute = settings.compute;
+      }
+      override call(inputs: unknown) {
+        return this.compute(first(inputs));
+      }
+    }
+    await refusal(() => new Lambda({ compute: tf.tanh }), /Create inner layers and functions inside the class/);
+    class Tanh extends Lambda {
+      static override className = 'OwnTanh';
+      constructor(settings: object) {
+        super({ ...settings, compute: tf.tanh });
+      }
+    }
+    tf.serialization.registerClass(Tanh);
+    assertPredictsAsValidated(await trainOwn(() => around(new Tanh({})), rows), rows);
+  });
+
   it('is refused if its config gives it other weights, or does not build it', async () => {
     class Wide extends Scale {
       static override className = 'Wide';
