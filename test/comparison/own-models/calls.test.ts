@@ -79,6 +79,46 @@ describe('The mask of a layer', () => {
     );
   });
 
+  for (const isNested of [false, true])
+    it(`gives zeros at the hidden steps of bidirectional${isNested ? ' in a nested model' : ''}`, async () => {
+      const bothWays = (more: object) =>
+        tf.layers.bidirectional({ layer: lstm('one', { returnSequences: true }), ...more });
+      const encoder = () =>
+        isNested
+          ? tf.sequential({ name: 'encoder', layers: [bothWays({ inputShape: [4, 3] })] })
+          : bothWays({ name: 'encoder' });
+      const run = await assertAsByHand(
+        () => modelOf([4], (x) => chain(x, embedding(), encoder(), tf.layers.globalMaxPooling1d({}), head())),
+        texts,
+        (call, x) => {
+          // Each row is encoded without its padding, and is padded with zeros afterwards.
+          const pooled = [4, 2, 1].map((length, row) => {
+            const words = tf.slice(call('table', x), [row, 0], [1, length]);
+            const steps = first(call('encoder', words));
+            return tf.max(tf.concat([steps, tf.zeros([1, 4 - length, 6])], 1), 1);
+          });
+          return tf.concat([...pooled, tf.zeros([1, 6])]);
+        },
+      );
+      assert.ok(run.needsHayate);
+    });
+
+  it('is joined with the steps of a sequence that has no mask', async () => {
+    const joined = (x: SymbolicTensor) => [
+      chain(x, embedding({ name: 'prefix', maskZero: false })),
+      chain(x, embedding()),
+    ];
+    const run = await assertAsByHand(
+      () => modelOf([4], (x) => chain(joined(x), tf.layers.concatenate({ axis: 1 }), lstm('one'), head())),
+      texts,
+      (call, x) => {
+        const mask = tf.concat([tf.ones([batchSize, 4], 'bool'), tf.notEqual(x, 0)], 1);
+        return call('one', tf.concat([call('prefix', x), call('table', x)], 1), { mask });
+      },
+    );
+    assert.ok(run.needsHayate);
+  });
+
   it('keeps padding out of a softmax over positions', async () => {
     const layers = () => [embedding(), tf.layers.softmax({ axis: [1, 2] as never }), tf.layers.flatten(), head()];
     const batch = { ...texts, x: ids.with(12, 3) };

@@ -59,8 +59,12 @@ def build(wiring, weights):
         "repeat": lambda x: layers.RepeatVector(LENGTH)(x),
         "lastState": lambda x: own(layers.LSTM(UNITS))(x),
         "bothWays": lambda x: own(layers.Bidirectional(layers.LSTM(UNITS), merge_mode="sum"))(x),
+        "eachBothWays": lambda x: own(
+            passing_masks(layers.Bidirectional(layers.LSTM(UNITS, return_sequences=True), merge_mode="sum"))
+        )(x),
         "decoder": lambda x, state: own(Decoder(UNITS))(x, initial_state=[state]),
         "average": lambda x: layers.GlobalAveragePooling1D()(x),
+        "maximum": lambda x: layers.GlobalMaxPooling1D()(x),
         "flat": lambda x: own(layers.Dense(UNITS))(layers.Flatten()(x)),
     }
     for step in wiring:

@@ -37,14 +37,28 @@ const builders = {
   lastState: (name, x) => chain(x, tf.layers.lstm({ name, ...recurrent })),
   bothWays: (name, x) =>
     chain(x, tf.layers.bidirectional({ name, layer: tf.layers.lstm(recurrent), mergeMode: 'sum' })),
+  eachBothWays: (name, x) => {
+    const layer = tf.layers.lstm({ ...recurrent, returnSequences: true });
+    return chain(x, tf.layers.bidirectional({ name, layer, mergeMode: 'sum' }));
+  },
   decoder: (name, x, state) =>
     tf.layers.simpleRNN({ name, units }).apply(x, { initialState: [state] }) as SymbolicTensor,
   average: (name, x) => chain(x, tf.layers.globalAveragePooling1d({ name })),
+  maximum: (name, x) => chain(x, tf.layers.globalMaxPooling1d({ name })),
   flat: (name, x) => chain(x, tf.layers.flatten(), tf.layers.dense({ name, units })),
 } satisfies Record<string, Builder>;
 
-const ofSequences = ['dense', 'eachStep', 'normalization', 'lstm', 'nestedLstm', 'residual', 'convolution'] as const;
-const reductions = ['lastState', 'bothWays', 'average', 'flat'] as const;
+const ofSequences = [
+  'dense',
+  'eachStep',
+  'normalization',
+  'lstm',
+  'nestedLstm',
+  'eachBothWays',
+  'residual',
+  'convolution',
+] as const;
+const reductions = ['lastState', 'bothWays', 'average', 'maximum', 'flat'] as const;
 
 /** Draws a network over two padded texts and a series, in which every step leads to the output. */
 export function drawWiring(seed: number): Step[] {

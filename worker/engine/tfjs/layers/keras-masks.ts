@@ -71,10 +71,27 @@ export function declaredMasks(layer: layers.Layer, inputs: Tensor[]): Masks {
  */
 export function outputMasks(layer: layers.Layer, inputs: Tensor[], outputs: Tensor[]): Masks {
   const inputMasks = inputs.map((input) => kerasMaskOf(input) ?? null);
+  // TensorFlow.js fails to join a sequence that has a mask with one that has none.
+  const masked = inputMasks.filter((mask) => mask !== null);
+  if (masked.length > 0 && masked.length < inputs.length && joinsSteps(layer, inputs)) {
+    const visible = ({ shape }: Tensor) => tf.ones(shape.slice(0, 2), 'bool');
+    if (masked.every(({ rank }) => rank === 2))
+      return [
+        tf.concat(
+          inputs.map((input) => kerasMaskOf(input) ?? visible(input)),
+          1,
+        ),
+      ];
+  }
   if (layer.computeMask !== layers.Layer.prototype.computeMask)
     return [layer.computeMask(inputs, inputMasks as Tensor[])].flat();
   const passed = layer.getClassName() === 'Softmax' ? inputMasks : declaredMasks(layer, inputs);
   return outputs.map((output, at) => kerasMaskOf(output) ?? passed[at]);
+}
+
+function joinsSteps(layer: layers.Layer, [x]: Tensor[]): boolean {
+  if (layer.getClassName() !== 'Concatenate' || x === undefined || x.rank < 3) return false;
+  return ((layer.getConfig()['axis'] as number) + x.rank) % x.rank === 1;
 }
 
 /** The base class of `add`, `multiply` and the other elementwise merge layers. */

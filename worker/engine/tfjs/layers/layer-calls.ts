@@ -1,6 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { LayersModel, layers } from '@tensorflow/tfjs-layers';
 import type { Call, CallOptions, LayerCall, Tensors } from './call.ts';
+import { areHiddenStepsRead } from './hidden-steps.ts';
 import {
   attachingMasks,
   broadcastable,
@@ -36,6 +37,7 @@ export interface Tracer {
 
 /** A call that has not returned yet. */
 interface Frame {
+  layer: Layer;
   training: boolean;
   mask: Tensor | undefined;
   isFrozen: boolean;
@@ -81,7 +83,7 @@ function callAsKeras(layer: Layer, stock: Call, given: Tensors, { mask: givenMas
   const isFrozen = caller?.isFrozen === true || !layer.trainable;
   const next = computationOf(layer, stock, isFrozen);
   const run = () => {
-    frames.push({ training, mask: kerasMaskOf(x), isFrozen });
+    frames.push({ layer, training, mask: kerasMaskOf(x), isFrozen });
     try {
       const result = tracer ? tracer.handle({ layer, inputs, options, isFrozen }, next) : next(inputs, options);
       // A layer may return its input, whose mask must stay as it is for other layers.
@@ -115,13 +117,30 @@ function computationOf(layer: Layer, stock: Call, isFrozen: boolean): Call {
   if (masked === undefined) return stock;
   return (inputs, { mask, ...options }) => {
     if (!(mask instanceof tf.Tensor)) return stock(inputs, options);
-    return masked({ layer, x: [inputs].flat()[0] as Tensor, mask, options, stock });
+    return masked({ layer, inputs, x: [inputs].flat()[0] as Tensor, mask, options, stock });
   };
 }
 
-type MaskedCall = (call: { layer: Layer; x: Tensor; mask: Tensor; options: CallOptions; stock: Call }) => Tensors;
+type MaskedCall = (call: {
+  layer: Layer;
+  inputs: Tensors;
+  x: Tensor;
+  mask: Tensor;
+  options: CallOptions;
+  stock: Call;
+}) => Tensors;
 
 const maskedCalls: Readonly<Record<string, MaskedCall>> = {
+  // At a hidden step, Keras returns zeros, and TensorFlow.js repeats the last output. If no layer reads those steps,
+  // they stay as they are, so that the export still loads in plain TensorFlow.js.
+  Bidirectional({ layer, inputs, x, mask, options, stock }) {
+    const outputs = stock(inputs, { ...options, mask });
+    const callers = frames.slice(0, -1).map((frame) => frame.layer);
+    if (!areHiddenStepsRead(layer, callers)) return outputs;
+    const zeroed = (output: Tensor) =>
+      output.rank === x.rank ? tf.mul(output, broadcastable(tf.cast(mask, 'float32'), output)) : output;
+    return Array.isArray(outputs) ? outputs.map(zeroed) : zeroed(outputs);
+  },
   GlobalAveragePooling1D: ({ x, mask }) =>
     tf.tidy(() => {
       const counted = broadcastable(tf.cast(mask, 'float32'), x);
