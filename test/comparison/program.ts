@@ -17,7 +17,8 @@ const needsPositiveTargets: ReadonlySet<string> = new Set([
 /** The test case as a user would write it. */
 export function programOf(testCase: TestCase): TrainingProgram {
   const { optimizer, loss, second } = testCase;
-  const isRegression = [loss, second?.loss].some(isRegressionLoss);
+  // The custom loss has real numbers as targets too.
+  const isRegression = loss === 'custom' || [loss, second?.loss].some(isRegressionLoss);
   return {
     model: () => modelOf(tf, testCase),
     loss: lossOf(testCase),

@@ -33,7 +33,9 @@ export function matchWeights(
   rules?: LoadingRules,
 ): WeightMatch {
   const given = withRecurrentKernels(file);
-  const aliased = given.flatMap((tensor) => ('layersName' in tensor ? [[tensor.layersName, tensor] as const] : []));
+  const aliased = given.flatMap((tensor) =>
+    'layersName' in tensor && tensor.layersName ? [[tensor.layersName, tensor] as const] : [],
+  );
   const byName = new Map([...aliased, ...given.map((tensor) => [tensor.name, tensor] as const)]);
   const matched: string[] = [];
   const missing: string[] = [];
