@@ -172,7 +172,7 @@ export function lowerModule(
   const options =
     platform === 'cuda'
       ? gpuOptions(settings.deterministic || isReplicated, loopIterations)
-      : cpuOptionsOf(computation);
+      : cpuOptionsOf(computation, loopIterations);
   const key = createHash('sha256')
     .update(JSON.stringify([fingerprint, options]))
     .update(text)
@@ -197,7 +197,7 @@ const portableCpuOptions: XlaOptions = {
   xla_cpu_experimental_ynn_fusion_type: '',
 };
 
-function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
+function cpuOptionsOf({ isReplicated, calls }: Computation, loopIterations: number): XlaOptions {
   if (isReplicated) return portableCpuOptions;
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
   const hasLossChunks = calls.some(({ kernel }) => kernel === 'Barrier');
@@ -209,6 +209,9 @@ function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
     // Schedule a chunked loss for low memory. XLA's default scheduler for CPUs interleaves the chunks despite their
     // barriers, so the chunks would save nothing.
     ...(hasLossChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
+    // Keep the fences of an unrolled loop. This pass deletes them before fusion, and the code of a recurrent layer then
+    // grows with the square of its length.
+    ...(loopIterations > 0 && { xla_disable_hlo_passes: 'cse_barrier_expander' }),
   };
 }
 
