@@ -39,6 +39,8 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   appliesTemplate?: boolean | undefined;
   /** Whether a prompt and its answer, which are strings, already have the chat template. Default: they do not. */
   isTemplated?: (prompt: string, answer: string) => boolean;
+  /** Removes the token that ends a turn from the end of an answer. Default: the answer stays as it is. */
+  withoutEnd?: (answer: string) => string;
   /** Whether the rows are from a CSV file, which can store messages only as strings. */
   isCsv?: boolean | undefined;
   /** For `classification`: the column that holds each row's class, and the allowed classes. */
@@ -185,9 +187,10 @@ function selectsByLabel(cells: Cells, format: TextFormat, prompt: string, comple
 /**
  * Matches the cells of a column such as Llama-Nemotron's `reasoning`, which says only whether or how much to reason.
  */
-const reasoningSwitch = /^(on|off|true|false|yes|no|none|null|nan|enabled|disabled|auto|low|medium|high|[-+.\d]*)$/i;
+const reasoningSwitch =
+  /^(on|off|true|false|yes|no|none|null|nan|n\/?a|enabled|disabled|auto|low|medium|high|[-+.\d]*)$/i;
 
-/** Gives the row's only answer the reasoning from a column, unless the answer has its own. */
+/** Gives the row's only answer the reasoning from a column, unless it has its own, or the row turns thinking off. */
 function withReasoningColumn(cells: Cells, document: Completion | Chat): Document {
   const column = reasoningKeys.find((name) => {
     const cell = cells.peek(name);
@@ -206,7 +209,7 @@ function withReasoningColumn(cells: Cells, document: Completion | Chat): Documen
     return { ...document, thought: `${opening}${take()}\n</think>\n\n` };
   }
   const [answer, other] = document.turns.filter(isTrainedAnswer);
-  if (answer === undefined || other !== undefined) return document;
+  if (answer === undefined || other !== undefined || document.variables['enable_thinking'] === false) return document;
   if (answer.message.reasoning_content?.trim() || hasOwnReasoning(answer.message.content)) return document;
   const reasoned = { ...answer, message: { ...answer.message, reasoning_content: take() } };
   return { ...document, turns: document.turns.map((turn) => (turn === answer ? reasoned : turn)) };
@@ -289,8 +292,13 @@ function completionOf(cells: Cells, prompt: string, completion: string, options:
   const isChat = options.hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system');
   if (!isChat && !options.appliesTemplate) return plainOf(cells, prompt, completion);
   if (hasTemplate(cells, prompt, completion, options)) return plainOf(cells, prompt, completion);
-  if (!isChat) cells.remarks.add(remarks.stringsAsChat);
-  return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
+  const question = turnsOf(cells, prompt, 'user');
+  if (isChat) return chatOf(cells, question, turnsOf(cells, completion, 'assistant'));
+  cells.remarks.add(remarks.stringsAsChat);
+  // Completions that were written for plain text often end with EOS, which the template would write a second time.
+  const answer = cells.text(completion);
+  const content = options.withoutEnd?.(answer) ?? answer;
+  return chatOf(cells, question, [turnOf({ role: 'assistant', content }, 'message 1')]);
 }
 
 /** Reads Alpaca's `instruction` and an answer. */
@@ -315,8 +323,11 @@ function hasTemplate(cells: Cells, prompt: string, answer: string, { isTemplated
 
 /** Returns Alpaca's `input`, or else Dolly's `context`, unless the instruction has that text already. */
 function inputOf(cells: Cells, instruction: string): string[] {
-  if (cells.exists('input')) return cells.get('input') ? [cells.text('input')] : [];
+  if (cells.get('input')) return [cells.text('input')];
+  // A table that was joined from both layouts has both columns, with one of them empty in each row.
+  if (cells.exists('input') && (cells.isMapped('input') || typeof cells.peek('context') !== 'string')) return [];
   const context = cells.get('context') ?? '';
+  if (Array.isArray(context) && context.length === 0) return [];
   if (typeof context !== 'string')
     throw cells.error('context', 'is not a string', 'write it as text, or set columns: { context: false }');
   if (instruction.includes(context.trim())) return [];

@@ -85,7 +85,11 @@ export class Encoder {
    */
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
-    const example = exampleOf(cells, format, { ...columns, isTemplated: this.#isTemplated });
+    const example = exampleOf(cells, format, {
+      ...columns,
+      isTemplated: this.#isTemplated,
+      withoutEnd: this.#withoutEnd,
+    });
     const encoded = this.#encodeExample(example, cells.unused);
     const remarks = [remarkOn(example) ?? []].flat();
     if (format === 'text' || format === 'classification' || example.kind === 'untrained')
@@ -104,6 +108,7 @@ export class Encoder {
   }
 
   readonly #isTemplated = (prompt: string, answer: string) => this.#chatTemplate().isAppliedTo(prompt, answer);
+  readonly #withoutEnd = (answer: string) => this.#chatTemplate().withoutEnd(answer);
 
   #encodeExample(example: Example, unused: string[]): Omit<EncodedRow, 'remarks'> {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };

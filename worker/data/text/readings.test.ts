@@ -68,8 +68,10 @@ describe('how a row is read', () => {
       assert.deepEqual(await read([{ ...row, [name]: 'hm' }]), ['<u>q</s><a>⟦(hm)b</s>⟧']);
       assert.deepEqual(await read([{ ...row, [name]: 'hm' }], { columns: { [name]: false } }), ['<u>q</s><a>⟦b</s>⟧']);
     }
-    const switches = ['on', 'off', true, 1, '0.5', 'False', ''].map((reasoning) => ({ ...row, reasoning }));
+    const switches = ['on', 'off', true, 1, '0.5', 'False', 'N/A', ''].map((reasoning) => ({ ...row, reasoning }));
     assert.deepEqual(new Set(await read(switches)), new Set(['<u>q</s><a>⟦b</s>⟧']));
+    const turnedOff = { ...row, reasoning: 'hm', chat_template_kwargs: { enable_thinking: false } };
+    assert.deepEqual(await read([turnedOff]), ['<u>q</s><a>⟦b</s>⟧']);
     const chats = [[answer('b', { reasoning: 'own' })], [answer('own</think>b')], [answer('b'), user, answer('c')]];
     assert.deepEqual(await read(chats.map((rest) => ({ messages: [user, ...rest], reasoning: 'hm' }))), [
       '<u>q</s><a>⟦(own)b</s>⟧',
@@ -91,6 +93,20 @@ describe('how a row is read', () => {
       'c q',
     ]);
     assert.deepEqual(await prompts([row], { columns: { context: false } }), ['q']);
+    assert.deepEqual(await prompts(['', null].map((input) => ({ ...row, input }))), ['q\n\nc', 'q\n\nc']);
+    assert.deepEqual(await prompts([{ ...row, hint: '' }], { columns: { input: 'hint' } }), ['q']);
+    const withoutText = [{ context: [] }, { input: '', context: { id: 1 } }];
+    assert.deepEqual(await prompts(withoutText.map((cells) => ({ ...row, ...cells }))), ['q', 'q']);
+  });
+
+  it('ends a string that gets the template with one end token', async () => {
+    const rows = ['b', 'b</s>', 'b</s>\n'].map((completion) => ({ prompt: 'q', completion }));
+    assert.deepEqual(await read(rows, { appliesTemplate: true }), Array(3).fill('<u>q</s><a>⟦b</s>⟧'));
+    const pair = { prompt: 'q', chosen: 'b</s>', rejected: 'c</s>' };
+    assert.deepEqual(await read([pair], { format: 'preference', appliesTemplate: true }), [
+      '<u>q</s><a>⟦b</s>⟧',
+      '<u>q</s><a>⟦c</s>⟧',
+    ]);
   });
 
   it('applies a template to strings exactly once', async () => {

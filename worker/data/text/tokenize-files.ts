@@ -20,6 +20,7 @@ import {
 } from './documents.ts';
 import type { EncodeResult, EncoderPool } from './encoder-pool.ts';
 import { explainColumns, explainMissingColumn } from './missing-columns.ts';
+import { remarks as remarkTexts } from './remarks.ts';
 import { type Row, type RowOptions, readRows } from './rows.ts';
 import { sourceOf } from './tokenizer.ts';
 
@@ -83,7 +84,7 @@ export async function tokenize(
 
   const flush = async (keep: number) => {
     if (batch.length > 0) {
-      if (mayBeChat(format!)) hasChats ??= await findChat(files, columns);
+      if (mayBeChat(format!)) hasChats ??= await findChat(files, { ...columns, appliesTemplate: false });
       const values = batch.map(({ value }) => value);
       const ofFile = { ...formatOfFile(batch[0]!, columns), hasChats };
       const result = pool.encode({ rows: values, format: format!, columns: ofFile });
@@ -180,7 +181,8 @@ export async function tokenize(
   if (format === undefined) throw emptyDataset(files);
   if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!.file, namesOf(firstRow!));
   if (unusedLabels.has(false) && !unusedLabels.has('other')) throw unclearLabel(unusedLabels.get(false)!, columns);
-  const hasStringChats = columns.appliesTemplate === true && prompts.plain + prompts.templated > 0;
+  const hasStringPrompts = prompts.plain + prompts.templated > 0 || remarkTexts.stringsAsChat in remarks;
+  const hasStringChats = columns.appliesTemplate === true && hasStringPrompts;
   checksum = crc32([...labels.keys()].join(), checksum);
   return {
     formats: [...formats],
