@@ -1,5 +1,6 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
+import { groupedByCase } from '../data/class-names.ts';
 import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
 import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
 import { ProgramError } from '../errors/program-error.ts';
@@ -184,12 +185,12 @@ export function refuseAlikeClasses(
   where: string,
   named: readonly (readonly string[])[],
 ): void {
-  const groups = Map.groupBy(classes, (name) => name.normalize().toLowerCase());
+  const groups = groupedByCase(classes);
   const isIntended = (names: string[]) => named.some((list) => names.every((name) => list.includes(name)));
-  const alike = groups.values().find((names) => names.length > 1 && !isIntended(names));
+  const alike = groups.find((names) => names.length > 1 && !isIntended(names));
   if (alike === undefined) return;
   const problem = `${where} has the classes ${alike.map(quoted).join(' and ')}, which differ only in case`;
-  const merged = Array.from(groups.values(), ([first]) => first!);
+  const merged = groups.map(([first]) => first!);
   const advice = `if they are one class, set ${classesLine(merged)}; if not, set ${classesLine(classes)}`;
   throw new ProgramError('badData', `${problem}; ${advice}`);
 }

@@ -10,6 +10,11 @@ export function distinctNames(names: Iterable<string>): string[] {
   return Array.from(spellings, ([composed, all]) => (all.length === 1 ? all[0]! : composed));
 }
 
+/** Groups the names that differ only in case. */
+export const groupedByCase = (names: readonly string[]) => [
+  ...Map.groupBy(names, (name) => name.normalize().toLowerCase()).values(),
+];
+
 /** Returns the class that a label names in any spelling, or else the one class that differs from it only in case. */
 export function classNamed(label: string, classes: readonly string[]): string | undefined {
   if (classes.includes(label)) return label;

@@ -42,6 +42,22 @@ describe('csvDataset', () => {
     ]);
   });
 
+  it('refuses classes that differ only in case, and follows either line of its advice', async () => {
+    const rows = '1,Lyon,0\n2,lyon,0\n3,Nice,0\n';
+    const columns = { numeric: ['area'], target: 'city', targetType: 'class' } as const;
+    const labelsWith = async (classes: string[]) =>
+      (await samplesOf(await read(rows, { ...columns, classes }))).map(([, label]) => label);
+    await assert.rejects(
+      read(rows, columns),
+      /one class, set classes: \["Lyon", "Nice"\]; if not, set classes: \["Lyon", "Nice", "lyon"\]/,
+    );
+    assert.deepEqual(await labelsWith(['Lyon', 'Nice']), [0, 0, 1]);
+    assert.deepEqual(await labelsWith(['Lyon', 'Nice', 'lyon']), [0, 2, 1]);
+    await assert.rejects(labelsWith(['Lyon']), /line 4.*column city has 'Nice'/);
+    await assert.rejects(labelsWith(['Lyon', 'Lyon']), /the class 'Lyon' twice/);
+    await assert.rejects(read(rows, { ...options, classes: ['Lyon'] }), /set targetType: 'class'/);
+  });
+
   it('takes 1.0 for the category 1', async () => {
     const dataset = await read('1,1.0,0.0\n1,1,0\n1,2.0,1\n', {
       categorical: ['city'],

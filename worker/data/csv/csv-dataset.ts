@@ -1,8 +1,9 @@
 import { z } from 'zod';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
-import { distinctNames, normalizedLabel } from '../class-names.ts';
+import { classNamed, distinctNames, groupedByCase, normalizedLabel } from '../class-names.ts';
 import { SampleError } from '../sample-error.ts';
 import { type DataFiles, openFiles } from '../shards/files.ts';
 import { readRows } from '../text/rows.ts';
@@ -32,6 +33,11 @@ export interface CsvOptions {
    * `y`. After `loadModel`, `predict` returns values in the units of the file. Default: `number`.
    */
   targetType?: 'number' | 'standardized' | 'class';
+  /**
+   * With `targetType: 'class'`, the classes in the order of their indices. A cell may name its class in another case.
+   * Default: the sorted values of `target`, which must then differ in more than their case.
+   */
+  classes?: readonly string[];
   /** Whether an empty cell of a numeric feature is an error, or counts as the column's mean. Default: `error`. */
   missing?: 'error' | 'mean';
 }
@@ -49,6 +55,7 @@ const schema = options({
   categorical: names,
   target: z.string(mustBe('a column name')),
   targetType: z.enum(['number', 'standardized', 'class'], mustBe('number, standardized or class')).optional(),
+  classes: z.array(z.string(), mustBe('a list of class names')).optional(),
   missing: z.enum(['error', 'mean'], mustBe('error or mean')).optional(),
 });
 
@@ -87,15 +94,23 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 
   const csv = isFitted ? columns : fit(columns, mapRows);
   const classes = 'categories' in csv.target ? csv.target.categories : undefined;
+  const encodeTarget = (row: Cells) => {
+    const { name } = csv.target;
+    const named = classes && classNamed(normalizedLabel(textIn(row, name)), classes);
+    return encodeCell(named === undefined ? row : { [name]: named }, csv.target);
+  };
   // Only validate the rows here. `getItem` encodes each row on demand, because a one-hot encoded row can take 1,000
   // times more memory.
-  mapRows((row) => [...csv.features, csv.target].forEach((column) => encodeCell(row, column)));
+  mapRows((row) => {
+    for (const column of csv.features) encodeCell(row, column);
+    encodeTarget(row);
+  });
   return {
     numSamples: rows.length,
     numFeatures: csv.features.reduce((sum, column) => sum + widthOf(column), 0),
     getItem: (index) => {
       const row = rows[index]!.value as Cells;
-      const y = encodeCell(row, csv.target);
+      const y = encodeTarget(row);
       return { x: Float32Array.from(encodeFeatures(row, csv)), y: classes ? Int32Array.of(y) : Float32Array.of(y) };
     },
     metadata: { csv },
@@ -111,10 +126,15 @@ function checkOptions(given: CsvOptions): void {
   if (all.length === 1) throw refuse('needs features; name their columns in numeric or categorical');
   const repeated = all.find((name, at) => all.indexOf(name) < at);
   if (repeated !== undefined) throw refuse(`has the column ${repeated} twice; it is either a feature or the target`);
+  const { classes, targetType } = given;
+  if (classes === undefined) return;
+  if (targetType !== 'class') throw refuse("has classes, so set targetType: 'class'");
+  const twice = classes.map(normalizedLabel).find((name, at, labels) => labels.indexOf(name) < at);
+  if (twice !== undefined) throw refuse(`has the class ${textOf(twice)} twice; remove one`);
 }
 
 function fit(
-  { numeric = [], categorical = [], target, targetType, missing }: CsvOptions,
+  { numeric = [], categorical = [], target, targetType, classes, missing }: CsvOptions,
   mapRows: MapRows,
 ): CsvEncoding {
   const scaled = (name: string, fillsMissing: boolean): NumericColumn => {
@@ -134,8 +154,21 @@ function fit(
   const features = [...numeric.map((name) => scaled(name, missing === 'mean')), ...categorical.map(listed)];
   if (targetType === 'standardized') return { features, target: scaled(target, false) };
   if (targetType !== 'class') return { features, target: { name: target, mean: 0, std: 1, fillsMissing: false } };
+  if (classes !== undefined) return { features, target: { name: target, categories: classes.map(normalizedLabel) } };
   // An empty cell means that the label is missing, so the empty string is not a class.
-  return { features, target: { name: target, categories: listed(target).categories.filter((name) => name !== '') } };
+  const categories = listed(target).categories.filter((name) => name !== '');
+  refuseAlikeClasses(target, categories);
+  return { features, target: { name: target, categories } };
+}
+
+function refuseAlikeClasses(column: string, classes: readonly string[]): void {
+  const groups = groupedByCase(classes);
+  const alike = groups.find((group) => group.length > 1);
+  if (alike === undefined) return;
+  const problem = `found the classes ${alike.map(quoted).join(' and ')} in ${column}, which differ only in case`;
+  const line = (listed: readonly string[]) => `classes: [${listed.map(quoted).join(', ')}]`;
+  const merged = groups.map(([first]) => first!);
+  throw invalid(`${problem}; if they are one class, set ${line(merged)}; if not, set ${line(classes)}`);
 }
 
 const invalid = (problem: string) => new ProgramError('badData', `csvDataset ${problem}`);
