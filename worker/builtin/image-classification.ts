@@ -20,6 +20,7 @@ import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import {
   buildOptions,
   checkCombinations,
+  classesLine,
   classesParameter,
   fineTuningParameters,
   maxSkippedSamples,
@@ -32,6 +33,7 @@ import {
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
+import { resumedSpellings } from './resumed-job.ts';
 
 const neededFolder = 'a folder with one subdirectory per class';
 const otherSources = 'Hayate reads no images from Parquet files, URLs or the Hub, so save such images in a folder';
@@ -109,7 +111,10 @@ async function classesOf(parameters: Parameters): Promise<string[] | undefined> 
   if (parameters.classes !== undefined) return parameters.classes;
   requireFolder(parameters.data);
   const { data } = parameters;
-  const all = distinctNames(subdirectories(data));
+  const spellings = subdirectories(data);
+  const resumed = await resumedSpellings(spellings);
+  if (resumed !== undefined) return resumed;
+  const all = distinctNames(spellings);
   const heldOut = heldOutFolderOf(parameters);
   const found = all.filter((name) => name !== heldOut);
   checkClassFolders(data, found);
@@ -140,6 +145,15 @@ function checkClassFolders(folder: string, found: readonly string[]): void {
       'badData',
       `${problem}; set validationData: ${join(folder, heldOut)}, or list the classes in classes`,
     );
+  }
+  // Competitions put their unlabelled images directly into `test`. Beside one other class, such as `control`, it
+  // is a class.
+  const unlabelled = found.find((name) => namesHeldOutSplit(name) && /test/i.test(name));
+  if (unlabelled !== undefined && found.length > 2) {
+    const problem = `${join(folder, unlabelled)} is named like held-out data, but would be trained as a class`;
+    const others = found.filter((name) => name !== unlabelled);
+    const advice = `to leave it out, set ${classesLine(others)}; to train it, set ${classesLine(found)}`;
+    throw new ProgramError('badData', `${problem}; ${advice}`);
   }
   const labelFile = labelFiles.find((name) => existsSync(join(folder, name)));
   if (labelFile !== undefined) {

@@ -20,6 +20,7 @@ import {
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
+import { resumedSpellings } from './resumed-job.ts';
 import { type Labels, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -113,7 +114,8 @@ const isCut = (parameters: Parameters) => parameters.data.some(({ maxRows }) => 
  * @throws ProgramError if the labels do not look like classes
  */
 async function classesOf(parameters: Parameters, { found, rows, declared, lists }: Labels): Promise<string[]> {
-  if (parameters.classes !== undefined) return parameters.classes;
+  const given = parameters.classes ?? (await resumedSpellings([...rows.keys()]));
+  if (given !== undefined) return given;
   const column = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
   const refuse = (problem: string, advice: string) => new ProgramError('badData', `${column} ${problem}; ${advice}`);
   const labelled = withoutNoLabel(found);

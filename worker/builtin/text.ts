@@ -28,11 +28,12 @@ import { groupedHashes } from '../data/text/split-hashes.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
-import { formatCount, formatInteger } from '../format.ts';
+import { formatCount } from '../format.ts';
 import { causalModelTypes, contextLengthOf } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
+import { resumedDefaults } from './resumed-job.ts';
 import { longestToFit, looserPacking, shorterLengthsOf } from './sample-shape.ts';
 import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
@@ -120,7 +121,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const corpora = unsplit.map(({ corpus }) => corpus);
     const allCorpora = [...corpora, ...validationData.map(({ corpus }) => corpus)];
     const isText = corpora.every(({ formats }) => formats.join() === 'text');
-    const { padded, maxLength, neverCuts } = await lengthsOf(
+    const { padded, maxLength, neverCuts, cutsAtUsualLength } = await lengthsOf(
       parameters,
       allCorpora,
       isText,
@@ -133,6 +134,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const classes = classStatisticsOf(corpora);
     const { splitOf, isInData } = splitData(parameters, 'row', key, () => hashes, classes.highestHashes);
     const text: TrainingText = { hasChats: corpora.some(usesChatTemplate), plainSources: plainSourcesAmong(data) };
+    if (cutsAtUsualLength) text.cutsAtUsualLength = true;
     dataScope().text = text;
     const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
       sortedHashes(validationData.length === 0 ? [] : corpora.map(({ promptHashes }) => promptHashes)),
@@ -256,7 +258,7 @@ async function lengthsOf(
   corpora: readonly Corpus[],
   isText: boolean,
   cutLength: number | undefined,
-) {
+): Promise<{ padded: SampleShape; maxLength: number; neverCuts: boolean; cutsAtUsualLength?: true }> {
   const { sequenceLength } = parameters;
   if (sequenceLength !== undefined) return { padded: { sequenceLength }, maxLength: sequenceLength, neverCuts: false };
   const contextLength = await withinContext(Infinity, parameters);
@@ -265,8 +267,12 @@ async function lengthsOf(
   if (cutLength !== undefined) return { padded: { sequenceLength: needed }, maxLength: usual, neverCuts: false };
 
   const rowLengths = corpora.map(rowLengthsOf);
-  if (rowLengths.some((lengths) => lengths.some((length) => length > usual)))
-    noteNewDefault(`no row is cut at ${formatInteger(usual)} tokens`, `set sequenceLength: ${usual}`);
+  const hasLongRows = rowLengths.some((lengths) => lengths.some((length) => length > usual));
+  // Whole rows might not fit the memory with which the job has run so far.
+  if (hasLongRows && (await resumedDefaults()).cutsAtUsualLength) {
+    noteNewDefault(`a new job cuts no row, but this one keeps sequenceLength: ${usual} until you set another`);
+    return { padded: { sequenceLength: needed }, maxLength: usual, neverCuts: false, cutsAtUsualLength: true };
+  }
   const longest = longestToFit(rowLengths, usual, contextLength);
   const fitted = longest === undefined ? needed : Math.min(contextLength, roundedUp(longest));
   return { padded: { sequenceLength: fitted }, maxLength: Math.max(usual, fitted), neverCuts: true };

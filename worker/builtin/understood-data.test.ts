@@ -474,6 +474,20 @@ describe('what the built-in programs understand of their data', function () {
       assert.deepEqual((await classify(folderOf('c', 'invalid', 'valid/web-dev'))).classes, ['invalid', 'valid']);
     });
 
+    it('refuses unlabelled test images beside the classes, and follows either line of its advice', async () => {
+      const data = folderOf('a', 'cat', 'dog', 'test');
+      await assert.rejects(
+        classify(data),
+        /set classes: \["cat", "dog"\]; to train it, set classes: \["cat", "dog", "test"\]/,
+      );
+      for (const classes of [
+        ['cat', 'dog'],
+        ['cat', 'dog', 'test'],
+      ])
+        assert.deepEqual((await (await classify(data, { classes })).labels())[0], classes);
+      assert.deepEqual((await classify(folderOf('b', 'control', 'test'))).classes, ['control', 'test']);
+    });
+
     it('joins the spellings of a class, but not its cases, and reads .gif and .jfif', async () => {
       const data = folderOf('a', 'caf\u00e9', 'cafe\u0301', 'tea');
       cpSync(join(data, 'tea/2.jpg'), join(data, 'tea/3.JFIF'));

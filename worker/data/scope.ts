@@ -20,6 +20,8 @@ export interface DataSummary {
 export interface TrainingText {
   /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
   hasChats?: boolean;
+  /** Whether long rows are cut only because the resumed checkpoint has cut them. Later checkpoints record this. */
+  cutsAtUsualLength?: boolean;
   /** Values below the `sequenceLength` of a built-in program, in ascending order. */
   shorterLengths?: readonly ShorterLength[] | undefined;
   /**

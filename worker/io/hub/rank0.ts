@@ -20,6 +20,8 @@ export interface Rank0Questions {
   listWeights: (request: string) => Promise<string>;
   /** Runs `answerEndToken` from hugging-face/end-token-row.ts on rank 0. The request and the result are JSON. */
   trainsEndToken: (request: string) => Promise<string>;
+  /** Returns the `ResumedDefaults` of checkpoint/resumed-defaults.ts, as JSON. */
+  resumedDefaults: () => Promise<string>;
 }
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */

@@ -74,6 +74,9 @@ export interface Question {
     | //
     /** A model and the token that ends its answers, as JSON. The answer says whether LoRA trains that token's row. */
     { readonly $case: "endToken"; readonly value: string }
+    | //
+    /** The value is not used. The answer has the defaults that the job takes over from its checkpoint, as JSON. */
+    { readonly $case: "resumedDefaults"; readonly value: boolean }
     | undefined;
 }
 
@@ -635,6 +638,9 @@ export const Question: MessageFns<Question> = {
       case "endToken":
         writer.uint32(58).string(message.body.value);
         break;
+      case "resumedDefaults":
+        writer.uint32(64).bool(message.body.value);
+        break;
     }
     return writer;
   },
@@ -706,6 +712,14 @@ export const Question: MessageFns<Question> = {
             }
 
             message.body = { $case: "endToken", value: reader.string() };
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.body = { $case: "resumedDefaults", value: reader.bool() };
             continue;
           }
         }

@@ -54,6 +54,7 @@ export async function identify(
       ...Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
       // The version of the defaults for data. The checkpoints of Hayate 0.7 lack it.
       defaults: '2',
+      ...(data?.text?.cutsAtUsualLength && { longRows: 'cut' }),
     },
     // Only the summary of a text dataset has a sample.
     ...(data?.summaries.some(({ sample }) => sample !== undefined) && { encodingVersion }),

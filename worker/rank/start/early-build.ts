@@ -27,6 +27,7 @@ export class EarlyBuild {
       describeFolder: async (name) => await (await attached).describeFolder(name),
       listWeights: async (request) => await (await attached).listWeights(request),
       trainsEndToken: async (request) => await (await attached).trainsEndToken(request),
+      resumedDefaults: async () => await (await attached).resumedDefaults(),
       awaitTokens: async (id) => await (await attached).awaitTokens(id),
       fetchTokens: async (id, folder) => await (await attached).fetchTokens(id, folder),
       offerTokens: async (id, folder) => await (await attached).offerTokens(id, folder),

@@ -8,7 +8,7 @@ import { answerEndToken } from '../../models/hugging-face/end-token-row.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
 import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
-import { openPinnedRevisions, savedTokenRows } from '../state/restore.ts';
+import { openPinnedRevisions, savedDefaults, savedTokenRows } from '../state/restore.ts';
 import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import type { JobTokens } from './tokens.ts';
@@ -25,6 +25,7 @@ export function localRank0(attempt: Attempt): Rank0 {
   const describe = async (name: string) => JSON.stringify(await describeFolder(name, earlierModelRequest(attempt)));
   const trainsEndToken = async (request: string) =>
     await answerEndToken(request, await failure.race(savedTokenRows(attempt)));
+  const resumedDefaults = answeredOnce(async () => JSON.stringify(await failure.race(savedDefaults(attempt))));
   const [address] = config.replacement?.survivors ?? [];
   const survivor = address === undefined ? undefined : new RecoveryPeer(address, retained.credentials);
   return {
@@ -32,6 +33,7 @@ export function localRank0(attempt: Attempt): Rank0 {
     describeFolder: answeredOnce(describe),
     listWeights: answeredOnce(answerListWeights),
     trainsEndToken: answeredOnce(trainsEndToken),
+    resumedDefaults: () => resumedDefaults(''),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
   };
 }
@@ -58,6 +60,8 @@ export function answersOf(
         return text(await rank0.listWeights(value));
       case 'endToken':
         return text(await rank0.trainsEndToken(value));
+      case 'resumedDefaults':
+        return text(await rank0.resumedDefaults());
       case 'tokens':
         return (await tokens.read(value)) ?? [];
     }
@@ -84,6 +88,7 @@ export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
     describeFolder: (value) => ask({ $case: 'folder', value }),
     listWeights: (value) => ask({ $case: 'weights', value }),
     trainsEndToken: (value) => ask({ $case: 'endToken', value }),
+    resumedDefaults: () => ask({ $case: 'resumedDefaults', value: true }),
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }
