@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
+import { jobDirectory } from '../checkpoint/job-directory.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { Termination } from '../errors/termination.ts';
@@ -22,7 +23,7 @@ import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
 import { retryExport } from './state/export-retries.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
-import { trainingDigest } from './state/restore.ts';
+import { checkpointDirectory, trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import {
@@ -329,7 +330,7 @@ async function finish(
 
 /** Exports the trained model. Throws WorkerError or StorageError. */
 async function exportModel(
-  { config, telemetry, log, stopping }: Attempt,
+  { config, environment, telemetry, log, stopping }: Attempt,
   { saver, built }: RendezvousResult,
   state: TrainingState,
 ): Promise<void> {
@@ -341,7 +342,9 @@ async function exportModel(
     return await saver.writeModel(config.job, state, telemetry.history, onProgress);
   };
   const onRetry = (message: string) => log.warn(message);
-  telemetry.exported(await retryExport(write, { jobName: config.job.name, step: state.step, stopping, onRetry }));
+  const directory = jobDirectory({ directory: checkpointDirectory({ config, environment }), jobUid: config.job.uid });
+  const options = { jobName: config.job.name, jobDirectory: directory, step: state.step, stopping, onRetry };
+  telemetry.exported(await retryExport(write, options));
 }
 
 /** The job has its model by now, so a storage that refuses the deletion does not fail it. */

@@ -4,14 +4,18 @@ import { terminationOf } from '../termination.ts';
 import { retryExport } from './export-retries.ts';
 
 /** Exports with a storage that throws `errors` in turn, and then works. */
-async function outcomeAfter(errors: Error[], stopping = new AbortController().signal) {
+async function outcomeAfter(
+  errors: Error[],
+  stopping = new AbortController().signal,
+  jobDirectory = '/checkpoints/uid',
+) {
   let tries = 0;
   const write = async () => {
     const error = errors[tries++];
     if (error !== undefined) throw error;
     return 'written';
   };
-  const options = { jobName: 'chat', step: 40, stopping, onRetry() {}, firstWaitMs: 1 };
+  const options = { jobName: 'chat', jobDirectory, step: 40, stopping, onRetry() {}, firstWaitMs: 1 };
   const outcome = await retryExport(write, options).catch(terminationOf);
   return { tries, outcome };
 }
@@ -28,6 +32,12 @@ describe("the export of a job's final model", () => {
     assert.equal(tries, 5);
     assert.partialDeepStrictEqual(outcome, { class: 'configuration', reason: 'ExportFailed' });
     assert.match(JSON.stringify(outcome), /step 40 can be exported with hayate export chat, .*the disk is full/);
+  });
+
+  it('names the URL of a checkpoint in S3, which the name of a failed local run does not lead to', async () => {
+    const errors = Array.from({ length: 5 }, () => full);
+    const { outcome } = await outcomeAfter(errors, undefined, 's3://bucket/training/uid');
+    assert.match(JSON.stringify(outcome), /can be exported with hayate export s3:\/\/bucket\/training\/uid, /);
   });
 
   it('leaves the export to the next attempt after SIGTERM, or if that attempt has begun', async () => {
