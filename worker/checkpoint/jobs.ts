@@ -8,7 +8,7 @@ import { listDirectory, modifiedMs, readJson } from './file.ts';
 import { jobDirectory, jobFileName, listCheckpoints } from './job-directory.ts';
 
 /** Content of job.json: the job that the checkpoints belong to. */
-const jobFile = z.object({ namespace: z.string(), name: z.string(), uid: z.string() });
+export const jobFile = z.object({ namespace: z.string(), name: z.string(), uid: z.string() });
 export type JobFile = z.output<typeof jobFile>;
 
 export const jobFileOf = ({ job: { namespace, name, uid } }: WorkerConfig): JobFile => ({ namespace, name, uid });

@@ -1,6 +1,9 @@
 import { basename, dirname } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { resultOf } from '../checkpoint/earlier-model.ts';
+import { jobFileName } from '../checkpoint/job-directory.ts';
+import { jobFile } from '../checkpoint/jobs.ts';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { isS3, joinLocation } from '../io/storage/location.ts';
@@ -110,6 +113,12 @@ export async function finalStepOf(file: string): Promise<number | undefined> {
   if (!/^\d+$/.test(basename(attemptDirectory))) return undefined;
   const jobDirectory = dirname(attemptDirectory);
   return (await resultOf(dirname(jobDirectory), basename(jobDirectory), defaultStorage))?.steps;
+}
+
+/** The `NAMESPACE/NAME` of the job that owns a local directory of checkpoints. Undefined if it has no job.json. */
+export function jobNameIn(jobDirectory: string): string | undefined {
+  const job = jobFile.safeParse(parseOptional(readOptional(joinLocation(jobDirectory, jobFileName)))).data;
+  return job && `${job.namespace}/${job.name}`;
 }
 
 export function jobsAt(location: string): Promise<StoredJob[]> {

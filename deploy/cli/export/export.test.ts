@@ -127,6 +127,16 @@ describe('hayate export', () => {
       assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
     });
 
+    it("advises the job's own directory if the earlier run has other jobs, which its directory would export", async () => {
+      addLaterRun();
+      put('.hayate/volume/checkpoints/uid-c/1/step-3.safetensors');
+      symlinkSync('../.uid/uid-c', join(root, '.hayate/work/default/other'));
+      const source = '.hayate/volume/checkpoints/uid-a';
+      await assert.rejects(exportModels(request, terminal, signal, {}), { message: new RegExp(`export ${source}$`) });
+      await exportModels({ ...request, source }, terminal, signal, {});
+      assert.deepEqual(written, ['uid-a: 1 weight after 7 steps, in uid-a\n']);
+    });
+
     it('does not count a later run that has only evaluated', async () => {
       addLaterRun({ steps: 0 });
       await exportModels(request, terminal, signal, {});
@@ -269,6 +279,7 @@ describe('hayate export', () => {
 
       it('exports neither another step than --step, nor another job', async () => {
         truncateSync(await putCheckpoint(9, 2, 'uid-b'), 100);
+        utimesSync(join(root, '.hayate/volume/checkpoints/uid-a/1/step-7.safetensors'), 1, 1);
         const source = '.hayate/volume/checkpoints';
         await assert.rejects(
           exportModels({ ...request, source, step: 9 }, terminal, signal, {}),
@@ -309,6 +320,34 @@ describe('hayate export', () => {
     assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.files[0], later);
     assert.deepEqual(findCheckpoints(later, undefined), [{ job: 'step-5', files: [later] }]);
     assert.throws(() => findCheckpoints(root, 6), /no checkpoint of step 6/);
+  });
+
+  describe('of a checkpoint directory with several jobs', () => {
+    function putJob(uid: string, name: string, step: number, writtenSeconds: number): string {
+      writeFileSync(put(`${uid}/job.json`), JSON.stringify({ namespace: 'default', name, uid }));
+      return put(`${uid}/1/step-${step}.safetensors`, writtenSeconds);
+    }
+
+    it('takes the job of a name that has saved last, and an earlier one only for its step', () => {
+      const earlier = putJob('uid-a', 'chat', 50, 100);
+      put('uid-a/1/best.safetensors', 100);
+      const later = putJob('uid-b', 'chat', 20, 200);
+      assert.deepEqual(findCheckpoints(root, undefined)[0]?.files, [later]);
+      assert.deepEqual(findCheckpoints(root, 50)[0]?.files, [earlier]);
+      assert.throws(() => findCheckpoints(root, 'best'), /no best model/);
+    });
+
+    it('refuses to choose among names, and gives the directory of each', () => {
+      putJob('uid-a', 'chat', 50, 100);
+      putJob('uid-b', 'chat', 20, 200);
+      putJob('uid-c', 'spam', 5, 300);
+      const message = [
+        `${root} has the checkpoints of 2 jobs; specify the directory of one instead`,
+        `  for default/spam: ${root}/uid-c`,
+        `  for default/chat: ${root}/uid-b`,
+      ].join('\n');
+      assert.throws(() => findCheckpoints(root, undefined), { message });
+    });
   });
 
   it('selects the best checkpoint of the latest attempt that has one with --best', () => {

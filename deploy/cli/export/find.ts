@@ -3,9 +3,10 @@ import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { finalReport } from '@hayate/crds/worker-config.ts';
 import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
-import { stepOf } from '@hayate/worker/inspect/model.ts';
+import { jobNameIn, stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
+import { shellQuote } from '../format.ts';
 
 /** Selects a checkpoint by step. `best` selects by validation metric, and undefined selects the latest step. */
 export type CheckpointSelector = number | 'best' | undefined;
@@ -20,7 +21,7 @@ export interface FoundCheckpoint {
  * Finds the selected checkpoint of each job. `source` is a run directory (of `hayate run` or `hayate up`), a checkpoint
  * directory or a checkpoint file.
  * @param onlyJob restricts the search to this job of a run directory
- * @throws CommandError if none matches
+ * @throws CommandError if none matches, or if a checkpoint directory has jobs of several names
  */
 export function findCheckpoints(source: string, selector: CheckpointSelector, onlyJob?: string): FoundCheckpoint[] {
   const stats = statSync(source, { throwIfNoEntry: false });
@@ -28,19 +29,41 @@ export function findCheckpoints(source: string, selector: CheckpointSelector, on
   if (stats.isFile()) return [{ job: basename(source, '.safetensors'), files: [source] }];
   const jobs = jobsOf(source).filter(({ job }) => job === (onlyJob ?? job));
   const all =
-    jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: checkpointsBelow(source) }];
+    jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: ofLatestJob(source, selector) }];
   const found = all.flatMap(({ job, url, checkpoints }) => {
     if (url !== undefined) return [{ job, files: [url] }];
-    const files = selectCheckpoints(checkpoints, selector, (file) => statSync(file).mtimeMs);
-    // A checkpoint directory may hold several jobs. Keep only the files of the job that wrote the newest checkpoint.
-    const jobPathOf = (file: string) => dirname(file).replace(/\/\d+$/, '');
-    return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
+    const files = selectCheckpoints(checkpoints, selector, writtenMsOf);
+    return files.length === 0 ? [] : [{ job, files }];
   });
   if (found.length > 0) return found;
   const existing = all.flatMap(({ checkpoints }) => checkpoints);
   if (onlyJob !== undefined) throw noCheckpoint(`job ${onlyJob} in ${source}`, existing, selector);
   const advice = "specify a job's name, a run directory, a checkpoint directory or a checkpoint file";
   throw noCheckpoint(source, existing, selector, advice);
+}
+
+const writtenMsOf = (file: string) => statSync(file).mtimeMs;
+const jobDirectoryOf = (checkpoint: string) => dirname(checkpoint).replace(/\/\d+$/, '');
+const maxListedJobs = 10;
+
+/**
+ * Returns the checkpoints of the job that has saved last in `directory`, or of the last one that has the selected step.
+ * @throws CommandError if the jobs have different names, because any of them could be meant
+ */
+function ofLatestJob(directory: string, selector: CheckpointSelector): string[] {
+  const lastFirst = checkpointsBelow(directory).toSorted((a, b) => writtenMsOf(b) - writtenMsOf(a));
+  const jobs = [...Map.groupBy(lastFirst, jobDirectoryOf)].map(([path, files]) => ({ path, files }));
+  const byName = Map.groupBy(jobs, ({ path }) => jobNameIn(path) ?? 'a job without a name');
+  if (byName.size > 1) {
+    const lines = [...byName]
+      .slice(0, maxListedJobs)
+      .map(([name, [latest]]) => `  for ${name}: ${shellQuote(latest!.path)}`);
+    const problem = `${directory} has the checkpoints of ${byName.size} jobs; specify the directory of one instead`;
+    throw new CommandError('BadInput', [problem, ...lines].join('\n'));
+  }
+  const hasStep = ({ files }: { files: string[] }) => files.some((file) => stepOf(file) === selector);
+  const withStep = typeof selector === 'number' ? jobs.find(hasStep) : undefined;
+  return (withStep ?? jobs[0])?.files ?? [];
 }
 
 /**
@@ -121,8 +144,19 @@ export function jobInRun(job: string, run: string) {
 }
 
 export function hasCheckpoints(job: string, run: string): boolean {
-  return jobsOf(run).some((each) => each.job === job && (each.url !== undefined || each.checkpoints.length > 0));
+  return jobsOf(run).some((each) => each.job === job && isStored(each));
 }
+
+/** Returns what to pass to `hayate export` for this job of a run alone. The run's directory stands for all its jobs. */
+export function sourceOfJob(job: string, run: string): string {
+  const stored = jobsOf(run).filter(isStored);
+  const own = stored.find((each) => each.job === job);
+  if (own === undefined || stored.length === 1) return run;
+  return own.url ?? jobDirectoryOf(own.checkpoints[0]!);
+}
+
+const isStored = ({ url, checkpoints }: ReturnType<typeof jobsOf>[number]) =>
+  url !== undefined || checkpoints.length > 0;
 
 function jobsOf(run: string) {
   const { work, volume } = runDirectory(run);

@@ -11,7 +11,7 @@ import { CommandError } from '../command-error.ts';
 import { displayPath, shellQuote } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf, contextFlags, describeNamespace } from '../submit/access.ts';
-import { hasCheckpoints, jobInRun, runsOf } from './find.ts';
+import { hasCheckpoints, jobInRun, runsOf, sourceOfJob } from './find.ts';
 
 export interface Lookup {
   /** The command that the advice in an error names. */
@@ -37,7 +37,7 @@ export async function localRunOf(name: string, lookup: Lookup): Promise<string |
   const [latest] = jobs;
   if (latest === undefined) return undefined;
   const trained = jobs.find(({ run }) => hasCheckpoints(name, run)) ?? latest;
-  const localCommand = `npx hayate ${command} ${shellQuote(displayPath(trained.run, terminal.cwd))}`;
+  const localCommand = `npx hayate ${command} ${shellQuote(displayPath(sourceOfJob(name, trained.run), terminal.cwd))}`;
 
   const newer = await newerOnCluster(name, latest, lookup);
   if (newer !== undefined) {
