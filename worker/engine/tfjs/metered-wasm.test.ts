@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import type { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
+import { findBackend } from '@tensorflow/tfjs-core';
 import { MeteredWasm } from './metered-wasm.ts';
+import { loadWasmModule } from './wasm.ts';
 
 /** A fake WASM module that allocates `addresses` in order and records heap writes. */
 function moduleWith(addresses: number[]) {
@@ -37,5 +39,19 @@ describe('MeteredWasm', () => {
     assert.deepEqual([writes.length, backend.meter.live, backend.numDataIds()], [1, 4, 1]);
     backend.write(new Float32Array(2), [2], 'float32');
     assert.equal(backend.meter.live, 12);
+  });
+});
+
+describe("TensorFlow.js's own WASM backend", () => {
+  it('gives its tensors other ids than the engine does, because both use one module', async () => {
+    const metered = new MeteredWasm(await loadWasmModule());
+    const stock = findBackend('wasm') as BackendWasm;
+    const [before, between, after] = [metered, stock, metered].map((backend) => {
+      const { dataId } = backend.makeOutput([1], 'float32');
+      const { id } = backend.dataIdMap.get(dataId);
+      backend.disposeData(dataId);
+      return id;
+    }) as [number, number, number];
+    assert.ok(before < between && between < after, `${before}, ${between}, ${after}`);
   });
 });

@@ -15,18 +15,24 @@ export type Allocation = [
 /** Next tensor id in the WASM module. Global because all backends in a process share the module. */
 let nextId = 1;
 
+/** Makes a backend take its tensor ids from the global counter. The ids that it has given out stay reserved. */
+export function shareTensorIds(backend: BackendWasm): void {
+  nextId = Math.max(nextId, (backend as unknown as { dataIdNextNumber: number }).dataIdNextNumber);
+  Object.defineProperty(backend, 'dataIdNextNumber', {
+    get: () => nextId,
+    set: (id: number) => {
+      nextId = id;
+    },
+  });
+}
+
 /** TensorFlow.js's WASM backend with byte accounting for every buffer, including kernel temporaries. */
 export class MeteredWasm extends BackendWasm {
   readonly meter = new ByteMeter();
 
   constructor(wasm: BackendWasm['wasm']) {
     super(wasm);
-    Object.defineProperty(this, 'dataIdNextNumber', {
-      get: () => nextId,
-      set: (id: number) => {
-        nextId = id;
-      },
-    });
+    shareTensorIds(this);
   }
 
   override move(...[dataId, values, shape, dtype, refCount]: Allocation): void {

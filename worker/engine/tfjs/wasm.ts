@@ -6,7 +6,7 @@ import type { KernelAttrs } from '../kernel-call.ts';
 import { override } from '../override.ts';
 import { bytesOf, type DType, type HostData } from '../tensor.ts';
 import { Device, type KernelInputs, type KernelOutputs } from './device.ts';
-import { type MeteredWasm, ShapeBackend } from './metered-wasm.ts';
+import { type MeteredWasm, ShapeBackend, shareTensorIds } from './metered-wasm.ts';
 
 type TensorInfo = tf.TensorInfo;
 type Native = (...args: unknown[]) => unknown;
@@ -30,7 +30,10 @@ async function load(): Promise<BackendWasm['wasm']> {
   const loaded = await tf.setBackend('wasm');
   if (!loaded) throw new EngineError('engineMissing', 'the WebAssembly engine cannot be loaded on this machine');
   await tf.ready();
-  const { wasm } = tf.findBackend('wasm') as BackendWasm;
+  const stock = tf.findBackend('wasm') as BackendWasm;
+  // The program may have tensors in the same module, such as the weights of a model from `loadModel`.
+  shareTensorIds(stock);
+  const { wasm } = stock;
   const cwrap: Cwrap = (...signature) => {
     const native = (wasm as unknown as { cwrap: Cwrap }).cwrap(...signature);
     return (...args) => (mode.computes ? native(...args) : 0);
