@@ -41,7 +41,8 @@ export default defineTraining<Parameters, Targets, Logits>({
     reference.trainable = false;
     policy.name = 'policy';
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
-    const outputs = [reference, policy].map((model) => withoutDropout(model).apply(inputs));
+    await turnOffDropout([reference, policy]);
+    const outputs = [reference, policy].map((model) => model.apply(inputs));
     return tf.model({ inputs, outputs: outputs as typeof inputs });
   },
   loss: (tf, y, logits) => tf.mean(tf.softplus(tf.neg(rewardMargins(tf, y, logits)))),
@@ -74,9 +75,11 @@ function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Te
 }
 
 /** Turns dropout off, because it would make the policy and the reference differ even when their weights are equal. */
-function withoutDropout(model: LayersModel): LayersModel {
-  for (const layer of model.layers) if (layer.getClassName() === 'Dropout') Object.assign(layer, { rate: 0 });
-  return model;
+async function turnOffDropout(models: readonly LayersModel[]): Promise<void> {
+  // The data threads load this module too, and would start more slowly if it imported TensorFlow.js.
+  const { layerTree } = await import('../engine/tfjs/layers/layer-tree.ts');
+  for (const { layer } of models.flatMap((model) => layerTree(model).nodes))
+    if (layer.getClassName() === 'Dropout') Object.assign(layer, { rate: 0 });
 }
 
 function withWeights(
