@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { type Cluster, startCluster } from '@hayate/local/cluster.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
 import { ignoredFieldsWarning } from '@hayate/local/kubelet/inputs/ignored-fields.ts';
@@ -12,7 +13,7 @@ import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
-import { hasSucceeded } from './export/find.ts';
+import { hasSucceeded, markAsEvaluation } from './export/find.ts';
 import { displayPath, logTail, shellQuote } from './format.ts';
 import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
@@ -175,6 +176,7 @@ async function trainOn(
     await apply(cluster, configurationResource(object.kind), object);
   }
   for (const { object } of jobs) created.push(await apply(cluster, resource, withTimeToSave(object)));
+  for (const { metadata, spec } of created) if (onlyEvaluates(spec)) markAsEvaluation(cluster.directory, metadata.uid);
   return await followJobs({
     client: cluster.client,
     jobs: created,

@@ -172,6 +172,13 @@ describe('the default export of a LoRA job @e2e', function () {
     assert.deepEqual(readJson('job/config.json').id2label, { 0: 'ham', 1: 'spam' });
   });
 
+  it('is not refused because of a later evaluation that has failed', async () => {
+    await run('causal-lm', { ...language, model: chatModel(), data: rows(chat) });
+    rmSync(at('rows.jsonl'));
+    await assert.rejects(hayate('run', 'job.yaml', '--set', 'training.steps=0'), { stdout: /job failed after/ });
+    assert.match((await hayate('export', 'job')).stdout, /^job: LoRA adapter after 1 step/);
+  });
+
   it('is merged if the model stops at other tokens than its base', async () => {
     const model = chatModel();
     writeFileSync(at('base/generation_config.json'), JSON.stringify({ eos_token_id: 5 }));

@@ -1,8 +1,8 @@
-import { existsSync, lstatSync, readdirSync, readlinkSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readdirSync, readlinkSync, statSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { finalReport } from '@hayate/crds/worker-config.ts';
-import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
+import { runDirectory, workDirectory as workDirectoryOf } from '@hayate/local/kubelet/pod-process.ts';
 import { jobNameIn, stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
@@ -140,7 +140,18 @@ export function jobInRun(job: string, run: string) {
     return createdMs === undefined ? [] : [{ namespace, link, createdMs }];
   });
   const { namespace, link, createdMs } = links.toSorted((a, b) => b.createdMs - a.createdMs)[0]!;
-  return { run, namespace, createdMs, uid: targetOf(link), hasOnlyEvaluated: finalReportIn(link)?.steps === 0 };
+  // The runs of 0.7.0 have no mark.
+  const hasOnlyEvaluated = existsSync(join(link, evaluationMarkName)) || finalReportIn(link)?.steps === 0;
+  return { run, namespace, createdMs, uid: targetOf(link), hasOnlyEvaluated };
+}
+
+const evaluationMarkName = 'only-evaluates';
+
+/** Records that a job of `run` only evaluates. If the job fails or is interrupted, no final report says so. */
+export function markAsEvaluation(run: string, jobUid: string): void {
+  const directory = workDirectoryOf(runDirectory(run), jobUid);
+  mkdirSync(directory, { recursive: true });
+  writeFileSync(join(directory, evaluationMarkName), '');
 }
 
 export function hasCheckpoints(job: string, run: string): boolean {
