@@ -45,6 +45,7 @@ describe('clusterAccess', () => {
     const env = { HTTPS_PROXY: 'upper:1', https_proxy: 'lower:1', HTTP_PROXY: 'socks5://plain:1' };
     assert.equal(proxyOf('https://api.lab.test', env), 'http://upper:1');
     assert.equal(proxyOf('http://api.lab.test', env), 'socks5://plain:1');
+    assert.equal(proxyOf('https://api.lab.test', { HTTPS_PROXY: 'socks5h://ssh:1' }), 'socks5://ssh:1');
     for (const loopback of ['localhost', '127.0.0.1', '127.1.2.3', '[::1]'])
       assert.equal(proxyOf(`https://${loopback}:6443`, env), undefined, loopback);
     for (const NO_PROXY of ['*', 'other, lab.test', '.lab.test', 'api.lab.test:443'])

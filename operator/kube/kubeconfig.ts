@@ -100,7 +100,8 @@ function proxyOfEnvironment(server: URL, env: Env): { url: string | undefined; s
   const exempts = (entry: string) => !['', `.${host}`, `*.${host}`].includes(entry) && matchesNoProxy(entry, server);
   const value = variable(source);
   if (value === '' || isLoopback || entries.some(exempts)) return { url: undefined, source };
-  return { url: value.includes('://') ? value : `http://${value}`, source };
+  // Both schemes of SOCKS mean the same in Go, and here: the proxy resolves the server's name.
+  return { url: value.includes('://') ? value.replace(/^socks5h:/i, 'socks5:') : `http://${value}`, source };
 }
 
 /** Returns an entry with the fields that @kubernetes/client-node drops when it loads a kubeconfig. */

@@ -55,6 +55,7 @@ describe('Login', () => {
       const { headers } = await loginOf({ ...user, as: 'alice' }, { server: 'http://api.test' }).credentials();
       assert.deepEqual(headers, { 'Impersonate-User': 'alice' });
     }
+    assert.deepEqual((await loginOf({ token: 't' }, { server: 'HTTP://api.test' }).credentials()).headers, {});
   });
 
   it('gives a plugin KUBERNETES_EXEC_INFO and its variables, and the cluster only if it asks', async () => {

@@ -53,7 +53,7 @@ export class Login {
     config.loadFromString(kubeconfig);
     const cluster = config.getCurrentCluster();
     if (!cluster) throw new Error('the kubeconfig has no current cluster; set current-context to one of its contexts');
-    const isPlainHttp = cluster.server.startsWith('http:');
+    const isPlainHttp = URL.parse(cluster.server)?.protocol === 'http:';
     this.cluster = {
       ...cluster,
       server: cluster.server.replace(/(?<!\/)\/+$/, ''),

@@ -36,7 +36,7 @@ const loopbackRanges = ['127.0.0.0/8', '0.0.0.0', '::1', '::'];
  * `headers` and the credentials in `url` are sent only to the origin of `url`. In contrast, `fetch` would forward a
  * header such as `x-api-key` to any origin.
  * @param known the `redirect` of an earlier response for `url`. If set, the request goes straight to `known.url`.
- * @param method a HEAD request ends at the first redirect to another origin, and returns that target as `redirect`
+ * @param method a HEAD request ends at the redirect to the Hub's CDN, and returns that target as `redirect`
  * @throws RequestError if a retry cannot help. Otherwise, throws the connection's error or `signal.reason`.
  */
 export async function httpGet(
@@ -75,12 +75,15 @@ export async function httpGet(
     // same host name.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
-    if (method === 'HEAD' && own === undefined)
+    if (method === 'HEAD' && own === undefined && !isHubFile(next))
       return { status, headers: received, body: response, redirect: { url: next, forbidden } };
     current = next;
   }
   throw new RequestError(`it redirects more than ${maxRedirects} times`);
 }
+
+/** Whether `url` has the form of a file on the Hugging Face Hub, or on a mirror of it. */
+export const isHubFile = ({ pathname }: URL): boolean => pathname.includes('/resolve/');
 
 /** Like {@link httpGet}, but sends a POST request if there is a `body`, and follows no redirect. */
 export async function httpCall(url: URL, headers: Headers, signal: AbortSignal, body?: string) {

@@ -36,6 +36,12 @@ describe('clusterProblem', () => {
     assert.equal(messageFor(422, 'bad', ['a is 1', 'b is 2']), 'TrainingJob moons was rejected: a is 1; b is 2');
   });
 
+  it('does not advise a login for an http:// server, which gets no credentials', () => {
+    const plain = { ...access, server: 'http://lab:8080' };
+    const { message } = clusterProblem(new ApiError(401, '', 'Unauthorized'), plain, moons);
+    assert.match(message, /an http:\/\/ server gets none.* kubectl config set-cluster lab-cluster --server https:/);
+  });
+
   it('does not advise a login for a certificate that is missing', () => {
     const cause = Object.assign(new Error(), { syscall: 'open' });
     const error = new ApiError(0, 'LoginFailed', 'ca.crt cannot be read', { cause });

@@ -1,13 +1,23 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type RequestListener } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { DataServer } from '../../data/testing/data-server.ts';
 import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
 import { readBytes } from '../storage/readable-file.ts';
 import { HubClient } from './client.ts';
-import { datasetResolver } from './dataset.ts';
+import { datasetResolver, openDatasetFile } from './dataset.ts';
+
+async function serve(listener: RequestListener) {
+  const server = createServer(listener);
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const env = { HF_ENDPOINT: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, HF_TOKEN: '' };
+  return { env, [Symbol.dispose]: () => server.close().closeAllConnections() };
+}
 
 describe('A model on the Hub', () => {
   const content = randomBytes(5000);
@@ -48,6 +58,31 @@ describe('A model on the Hub', () => {
       );
     });
 
+  it('is resolved once behind a mirror that redirects to the Hub', async () => {
+    using mirror = await serve(({ url }, response) =>
+      response.writeHead(308, { location: client.endpoint + url }).end(),
+    );
+    const file = new HubClient('model', 'test/tiny', mirror.env).openRanges(commit, weights);
+    for (const start of starts)
+      assert.deepEqual(await readBytes(file, start, 100), content.subarray(start, start + 100));
+    assert.deepEqual([hub.resolves.length, hub.cdnRefusals], [1, 0]);
+  });
+
+  it('is read from a mirror whose storage signs a URL for one method, as S3 does', async () => {
+    using storage = await serve(({ url, method }, response) =>
+      url === `/${method}` ? response.end(content) : response.writeHead(403).end(),
+    );
+    let resolves = 0;
+    using mirror = await serve(({ method }, response) => {
+      resolves += 1;
+      response.writeHead(302, { location: `${storage.env.HF_ENDPOINT}/${method}` }).end();
+    });
+    const file = new HubClient('model', 'test/tiny', mirror.env).openRanges(commit, weights);
+    for (const start of starts)
+      assert.deepEqual(await readBytes(file, start, 100), content.subarray(start, start + 100));
+    assert.equal(resolves, 2);
+  });
+
   it('counts as gated only if the Hub itself refuses it', async () => {
     const read = () => readBytes(client.openRanges(commit, weights), 0, 8);
     hub.isCdnBlocked = true;
@@ -83,5 +118,46 @@ describe('A dataset on the Hub', () => {
       [],
     );
     await assert.rejects(resolve('hf://datasets/a/b/data/de/*.json'), /no data files match .* has data\/fr\/0\.json/);
+  });
+
+  it('lists no subfolders for a glob that cannot match in them', async () => {
+    const server = await DataServer.start();
+    using _ = { [Symbol.dispose]: () => server.close() };
+    const nested = Array.from({ length: 40 }, (_name, index) => `data/${index}.json`);
+    server.listDataset('a/b', ['main'], commit, ['test.json', ...nested]);
+    const resolve = datasetResolver({ HF_ENDPOINT: server.url('') }, async (_name, proposed) => proposed, assert.fail);
+    for (const glob of ['test.json', '*.json'])
+      assert.deepEqual(await resolve(`hf://datasets/a/b/${glob}`), [`hf://datasets/a/b@${commit}/test.json`]);
+    assert.equal(server.requests.length, 2);
+    for (const glob of ['**', '*/*.json', '{data/*,test}.json', '**/*.json'])
+      assert.ok((await resolve(`hf://datasets/a/b/${glob}`)).length >= nested.length, glob);
+  });
+
+  it('follows any form of a link to the next page, and fails if it cannot', async () => {
+    let link = '';
+    using hub = await serve(({ url = '' }, response) => {
+      const isLast = url.includes('cursor=1');
+      response.writeHead(200, isLast ? {} : { link }).end(JSON.stringify([{ type: 'file', path: isLast ? 'b' : 'a' }]));
+    });
+    const list = () => new HubClient('dataset', 'a/b', hub.env).listDataset(commit, '', true, assert.fail);
+    for (link of [
+      '</tree?expand=size,oid&cursor=1>; rel="next"',
+      '</tree?cursor=0>; rel=first, </tree?cursor=1>; type="application/json";  REL = "last next"',
+    ])
+      assert.deepEqual(await list(), ['a', 'b'], link);
+    link = '</tree/page/2>; rel="next"';
+    await assert.rejects(list(), /next page .* HF_ENDPOINT/);
+  });
+
+  it('advises a token, and not a change of the firewall, if it is gated or private', async () => {
+    let code = '';
+    using hub = await serve((_request, response) =>
+      response.writeHead(401, { 'x-error-code': code, 'x-error-message': 'Access is restricted' }).end(),
+    );
+    const read = () => openDatasetFile('hf://datasets/a/b/rows.json', hub.env, assert.fail).size();
+    code = 'GatedRepo';
+    await assert.rejects(read(), /HTTP 401 from [\d.:]+; the repository is gated, so request access .* HF_TOKEN$/);
+    code = 'RepoNotFound';
+    await assert.rejects(read(), /HTTP 401 from [\d.:]+; check the name, and HF_TOKEN if the repository is private$/);
   });
 });

@@ -91,13 +91,18 @@ export class HubClient {
     return (await this.#getWithRetries(this.#apiPath('revision', revision), datasetInfo, warn)).data.sha;
   }
 
-  /** Lists the files below a folder of a dataset. The root is ''. A folder that does not exist has no files. */
-  async listDataset(commit: string, folder: string, warn: (message: string) => void): Promise<string[]> {
+  /** Lists the files in a folder of a dataset. The root is ''. A folder that does not exist has no files. */
+  async listDataset(
+    commit: string,
+    folder: string,
+    isRecursive: boolean,
+    warn: (message: string) => void,
+  ): Promise<string[]> {
     const path = [this.#apiPath('tree', commit), ...folder.split('/').filter(Boolean).map(encodeURIComponent)].join(
       '/',
     );
     try {
-      const entries = await allPages('?recursive=true', (query) =>
+      const entries = await allPages(isRecursive ? '?recursive=true' : '', (query) =>
         this.#getWithRetries(path + query, datasetTree, warn),
       );
       return entries.filter(({ type }) => type === 'file').map((entry) => entry.path);
@@ -295,10 +300,22 @@ async function allPages<T>(firstQuery: string, get: (query: string) => Promise<P
       throw new ProgramError('readFailed', `the Hub's listing has more than ${maxPages} pages; name a subfolder`);
     const { data, link = '' }: Page<T[]> = await get(query);
     pages.push(data);
-    const next = link.split(',').find((each) => /; ?rel="?next\b/.test(each));
-    query = next && /\?[^>?]*/.exec(next)?.[0];
+    query = nextQueryIn(link);
   }
   return pages.flat();
+}
+
+/** @throws ProgramError if the next page cannot be requested, so that a listing is never silently incomplete */
+function nextQueryIn(header: string): string | undefined {
+  const links = [...header.matchAll(/<([^<>]*)>([^<]*)/g)];
+  const [, target] = links.find(([, , parameters]) => /\brel ?= ?(?:"[^"]*)?\bnext\b/i.test(parameters!)) ?? [];
+  if (target === undefined) return undefined;
+  const query = URL.parse(target, 'https://hub')?.search;
+  if (query) return query;
+  throw new ProgramError(
+    'readFailed',
+    "the link to the next page of the Hub's listing has no query; check HF_ENDPOINT",
+  );
 }
 
 /** The Hugging Face token, or an empty string if there is none. */

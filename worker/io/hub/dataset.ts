@@ -41,9 +41,10 @@ export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
       });
     const commit = await openPinned(`datasets/${repository}`, revision, pin, resolve, (resolved) => resolved);
     const listings = new Map<string, Promise<string[]>>();
-    const list = (folder: string) => {
-      if (!listings.has(folder)) listings.set(folder, client.listDataset(commit, folder, warn));
-      return listings.get(folder)!;
+    const list = ({ folder, isRecursive }: Scope) => {
+      const key = `${isRecursive}:${folder}`;
+      if (!listings.has(key)) listings.set(key, client.listDataset(commit, folder, isRecursive, warn));
+      return listings.get(key)!;
     };
     return { commit, list };
   };
@@ -53,21 +54,27 @@ export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
     const key = `${repository}@${revision}`;
     if (!datasets.has(key)) datasets.set(key, open(repository, revision));
     const { commit, list } = await datasets.get(key)!;
-    const listed = await list(folderOf(path));
+    const listed = await list(scopeOf(path));
     const found = listed.includes(path) ? [path] : listed.filter((name) => posix.matchesGlob(name, path)).sort();
     if (found.length > 0) return found.map((name) => `hf://datasets/${repository}@${commit}/${name}`);
-    const names = await list('');
+    const names = await list({ folder: '', isRecursive: true });
     const files = names.filter((name) => !/^\.|\.md$/.test(name));
     const contents = revision === parquetRevision ? listSplits(files, path) : files.slice(0, 3).join(', ');
     throw new ProgramError('readFailed', `no data files match ${location}; the dataset has ${contents || 'none'}`);
   };
 }
 
-/** The deepest folder that holds every match of a glob. A large dataset needs a request for each 1,000 files. */
-function folderOf(glob: string): string {
+interface Scope {
+  folder: string;
+  isRecursive: boolean;
+}
+
+/** The smallest listing that holds every match of a glob. A large dataset needs a request for each 1,000 files. */
+function scopeOf(glob: string): Scope {
   const folders = glob.split('/').slice(0, -1);
   const firstPattern = folders.findIndex((name) => /[*?[{(\\]/.test(name));
-  return folders.slice(0, firstPattern < 0 ? undefined : firstPattern).join('/');
+  if (firstPattern < 0) return { folder: folders.join('/'), isRecursive: glob.includes('**') };
+  return { folder: folders.slice(0, firstPattern).join('/'), isRecursive: true };
 }
 
 /** The revision in which the Hub keeps its Parquet copy of a dataset, as `SUBSET/SPLIT/0000.parquet`. */

@@ -1,6 +1,6 @@
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { type Headers, type HttpResponse, httpGet, nameOf, type Redirect } from '../http.ts';
+import { type Headers, type HttpResponse, httpGet, isHubFile, nameOf, type Redirect } from '../http.ts';
 import { RequestError } from '../network.ts';
 import { enforceDeadline, withRetries } from './retry.ts';
 
@@ -50,8 +50,6 @@ export class TransientStatusError extends Error {
   }
 }
 
-const isHubFile = ({ pathname }: URL): boolean => pathname.includes('/resolve/');
-
 /** Sends HTTP requests, which fail with ETIMEDOUT after `timeoutMs` of silence. Disposing it aborts all requests. */
 export class TimedRequests implements Disposable {
   readonly #abort = new AbortController();
@@ -82,6 +80,16 @@ export class TimedRequests implements Disposable {
     if (response.status === 429) throw new TransientStatusError(response);
     await Array.fromAsync(response.body).catch(() => {});
     return response.redirect;
+  }
+
+  /**
+   * Requests `url` from the `target` that {@link resolve} has just returned. If that is refused, asks `url` itself,
+   * because a mirror on S3 signs the target for HEAD only.
+   */
+  async getResolved(url: URL, headers: Headers, target: Redirect | undefined): Promise<HttpResponse> {
+    const response = await this.get(url, headers, target);
+    const isRefused = target !== undefined && [401, 403].includes(response.status);
+    return isRefused ? await this.get(url, headers) : response;
   }
 
   [Symbol.dispose](): void {
@@ -211,7 +219,7 @@ export class HttpFile {
     // The Hub must not see a range. A request for the whole file needs none, and saves asking for the redirect.
     const omitsRange = isHubFile(this.#url) && range === 'bytes=0-';
     if (!omitsRange && this.#redirect === undefined && !this.#isServedDirectly) await this.#resolve();
-    const response = await requests.get(this.#url, omitsRange ? others : headers, this.#redirect);
+    const response = await requests.getResolved(this.#url, omitsRange ? others : headers, this.#redirect);
     this.#redirect = response.redirect;
     this.#isServedDirectly = response.redirect === undefined && response.status < 400;
     return response;
@@ -264,10 +272,14 @@ export class HttpStatusError extends ProgramError {
     const isRefusal = status === 401 || status === 403;
     const { host } = redirect?.url ?? new URL(file);
     const problem = isRefusal ? `HTTP ${status} from ${host}` : `HTTP ${status}`;
-    const firewall = isRefusal ? `, and that no firewall or proxy blocks ${host}` : '';
-    super('readFailed', `cannot read ${file}: ${problem}; check the URL and headers${firewall}`);
+    const isGated = headers['x-error-code'] === 'GatedRepo';
+    const isExplainedByHub = redirect === undefined && headers['x-error-message'] !== undefined;
+    let advice = 'check the URL and headers';
+    if (isGated) advice = 'the repository is gated, so request access on its page, and check HF_TOKEN';
+    else if (isRefusal && isExplainedByHub) advice = 'check the name, and HF_TOKEN if the repository is private';
+    else if (isRefusal) advice += `, and that no firewall or proxy blocks ${host}`;
+    super('readFailed', `cannot read ${file}: ${problem}; ${advice}`);
     this.status = status;
-    const isFromHub = redirect === undefined && (headers['x-error-message'] !== undefined || status === 401);
-    this.isHubRefusal = isRefusal && (headers['x-error-code'] === 'GatedRepo' || isFromHub);
+    this.isHubRefusal = isRefusal && (isGated || isExplainedByHub || (redirect === undefined && status === 401));
   }
 }

@@ -73,7 +73,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
     .resolve(new URL(url))
     .catch((error: Error) => (error instanceof TransientStatusError ? undefined : unavailable(error)));
   const { status, headers, body, redirect } = await requests
-    .get(new URL(url), { range: 'bytes=0-0' }, target)
+    .getResolved(new URL(url), { range: 'bytes=0-0' }, target)
     .catch(unavailable);
   if (![200, 206, 429].includes(status)) {
     const error = new Error(`the server responded with ${status}`);

@@ -22,6 +22,18 @@ describe('GPU assignment', () => {
     assert.deepEqual(await gpusOf({ NVIDIA_VISIBLE_DEVICES: 'MIG-b,MIG-a' }), ['MIG-a', 'MIG-b', undefined]);
   });
 
+  it('does not wait for nvidia-smi if there is only one GPU to sort', async () => {
+    const host = { listGpus: () => assert.fail('nvidia-smi has run') };
+    assert.deepEqual(await gpusOf({ NVIDIA_VISIBLE_DEVICES: 'GPU-a' }, host), ['GPU-a', undefined, undefined]);
+  });
+
+  it("takes the device plugin's mounts, but not its folders for CDI and IMEX", async () => {
+    const host = { isPrivilegedPod: true, mountedNames: ['GPU-a', 'GPU-b', 'GPU-c', 'cdi', 'imex'] };
+    assert.deepEqual(await gpusOf({}, host), ['GPU-b', 'GPU-a', 'GPU-c']);
+    const listed = { NVIDIA_VISIBLE_DEVICES: 'GPU-a,GPU-b,GPU-c' };
+    assert.deepEqual(await gpusOf(listed, { mountedNames: ['imex'] }), ['GPU-b', 'GPU-a', 'GPU-c']);
+  });
+
   it('gives a privileged pod only its own GPUs, or refuses it if they are unknown', async () => {
     const privileged = { isPrivilegedPod: true };
     const own = ['GPU-b', 'GPU-a', 'GPU-c'];

@@ -35,9 +35,13 @@ export async function chooseGpus(
 ): Promise<{ devices?: string; problem?: string }> {
   if (env['CUDA_VISIBLE_DEVICES'] !== undefined) return {};
   const listed = (env['NVIDIA_VISIBLE_DEVICES'] ?? '').split(',').map((name) => name.trim());
-  const given = mountedNames.length > 0 ? mountedNames : listed;
+  // The mounts may also include the folders `cdi` and `imex`.
+  const mounted = mountedNames.filter((name) => /^(?:GPU-|MIG-|\d)/.test(name));
+  const given = mounted.length > 0 ? mounted : listed;
   const areUuids = given.every((name) => /^(?:GPU|MIG)-/.test(name));
   if (!areUuids && !isPrivilegedPod) return {};
+  // nvidia-smi can take seconds, and one GPU needs no order.
+  if (areUuids && given.length === 1) return { devices: given.join() };
   const seen = await listGpus();
   // Indexes are those of the node, and only a privileged container has the same ones.
   const uuids = areUuids ? given : given.map((index) => (/^\d+$/.test(index) ? seen[Number(index)] : undefined));
