@@ -38,8 +38,11 @@ describe('clusterProblem', () => {
 
   it('does not advise a login for an http:// server, which gets no credentials', () => {
     const plain = { ...access, server: 'http://lab:8080' };
-    const { message } = clusterProblem(new ApiError(401, '', 'Unauthorized'), plain, moons);
-    assert.match(message, /an http:\/\/ server gets none.* kubectl config set-cluster lab-cluster --server https:/);
+    const anonymous = new ApiError(403, '', 'PATCH /apis/x: User "system:anonymous" cannot patch');
+    for (const error of [new ApiError(401, '', 'Unauthorized'), anonymous]) {
+      const { message } = clusterProblem(error, plain, moons);
+      assert.match(message, /an http:\/\/ server gets none.* kubectl config set-cluster lab-cluster --server https:/);
+    }
   });
 
   it('does not advise a login for a certificate that is missing', () => {

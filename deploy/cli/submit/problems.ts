@@ -36,7 +36,8 @@ export function accessProblem(error: ApiError, access: ClusterAccess, namespace:
     const advice = isUnreadable ? 'Restore that file, or correct its path in the kubeconfig' : loginAdvice;
     return `the login to ${cluster} failed, because ${detail}. ${advice}`;
   }
-  if (error.code === 401 && new URL(access.server).protocol === 'http:')
+  const isAnonymous = error.code === 401 || (error.code === 403 && detail.includes('"system:anonymous"'));
+  if (isAnonymous && new URL(access.server).protocol === 'http:')
     return `${cluster} needs credentials, but an http:// server gets none, as with kubectl. Use its https:// address: kubectl config set-cluster ${access.cluster} --server https://HOST:PORT`;
   if (error.code === 401) return `${cluster} rejected your credentials, which are invalid or expired. ${loginAdvice}`;
   if (error.code !== 0) return undefined;
