@@ -30,6 +30,7 @@ jobs:
         with: { node-version: 24, cache: npm }
       - run: npm ci
       - run: npm run check
+      - run: npm run check:scripts
       - run: npm run check:workflows
       - run: npm run check:docs
   tier:

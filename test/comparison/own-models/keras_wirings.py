@@ -74,7 +74,8 @@ def build(wiring, weights):
     name = "head"
     output = own(layers.Dense(1))(vectors[0] if len(vectors) == 1 else layers.Concatenate()(vectors))
     for name, layer in owners.items():
-        layer.set_weights([np.reshape(data, weight.shape) for data, weight in zip(weights[name], layer.weights)])
+        pairs = zip(weights[name], layer.weights, strict=True)
+        layer.set_weights([np.reshape(data, weight.shape) for data, weight in pairs])
     return keras.Model(list(inputs.values()), output)
 
 
