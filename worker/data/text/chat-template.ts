@@ -198,11 +198,11 @@ export class ChatTemplate {
     return boundary.includes(beforeAnswer);
   }
 
-  /** Removes a stop token from the end of an answer, unless it is ordinary text, such as a full stop. */
+  /** Removes the stop tokens from the end of an answer, unless they are ordinary text, such as a full stop. */
   withoutEnd(answer: string): string {
     const text = answer.trimEnd();
     const end = this.#selectDialect({}).stops.find((stop) => /^[<[]/.test(stop) && text.endsWith(stop));
-    return end === undefined ? answer : text.slice(0, -end.length);
+    return end === undefined ? answer : this.withoutEnd(text.slice(0, -end.length));
   }
 
   /** Lists the {@link remarks} on the messages that the template is not given as they are written. */

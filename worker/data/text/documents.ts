@@ -292,20 +292,23 @@ function completionOf(cells: Cells, prompt: string, completion: string, options:
   const isChat = options.hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system');
   if (!isChat && !options.appliesTemplate) return plainOf(cells, prompt, completion);
   if (hasTemplate(cells, prompt, completion, options)) return plainOf(cells, prompt, completion);
-  const question = turnsOf(cells, prompt, 'user');
-  if (isChat) return chatOf(cells, question, turnsOf(cells, completion, 'assistant'));
-  cells.remarks.add(remarks.stringsAsChat);
-  // Completions that were written for plain text often end with EOS, which the template would write a second time.
-  const answer = cells.text(completion);
-  const content = options.withoutEnd?.(answer) ?? answer;
-  return chatOf(cells, question, [turnOf({ role: 'assistant', content }, 'message 1')]);
+  if (!isChat) cells.remarks.add(remarks.stringsAsChat);
+  return chatOf(cells, turnsOf(cells, prompt, 'user'), answerOf(cells, completion, options));
+}
+
+/** Reads the answer of a chat from a column, which has either messages or a string. */
+function answerOf(cells: Cells, column: string, { withoutEnd }: RowFormat): Turn[] {
+  if (cells.isChat(column)) return turnsOf(cells, column, 'assistant');
+  // Strings that were written for plain text often end with EOS, which the template would write a second time.
+  const answer = cells.text(column);
+  return [turnOf({ role: 'assistant', content: withoutEnd?.(answer) ?? answer }, 'message 1')];
 }
 
 /** Reads Alpaca's `instruction` and an answer. */
 function instructionOf(cells: Cells, answer: string, options: RowFormat): Completion | Chat {
   const isWholePrompt = !cells.peek('input') && !cells.peek('history');
   if (isWholePrompt && hasTemplate(cells, 'instruction', answer, options)) return plainOf(cells, 'instruction', answer);
-  return chatOf(cells, alpacaPrompt(cells), turnsOf(cells, answer, 'assistant'));
+  return chatOf(cells, alpacaPrompt(cells), answerOf(cells, answer, options));
 }
 
 function plainOf(cells: Cells, prompt: string, completion: string): Completion {
@@ -377,7 +380,7 @@ function preferenceOf(cells: Cells, options: RowFormat): Example {
       return pair((name) => chatOf(cells, turnsOf(cells, name).slice(0, end), turnsOf(cells, name).slice(end)));
   }
   if (cells.has('prompt')) return pair((name) => completionOf(cells, 'prompt', name, options));
-  const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, turnsOf(cells, name, 'assistant')));
+  const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, answerOf(cells, name, options)));
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
   if (cells.has('instruction')) return pair((name) => instructionOf(cells, name, options));
   if (options.hasChats)

@@ -100,8 +100,14 @@ describe('how a row is read', () => {
   });
 
   it('ends a string that gets the template with one end token', async () => {
-    const rows = ['b', 'b</s>', 'b</s>\n'].map((completion) => ({ prompt: 'q', completion }));
-    assert.deepEqual(await read(rows, { appliesTemplate: true }), Array(3).fill('<u>q</s><a>⟦b</s>⟧'));
+    const rows = ['b', 'b</s>', 'b</s>\n', 'b</s>\n</s>'].map((completion) => ({ prompt: 'q', completion }));
+    assert.deepEqual(await read(rows, { appliesTemplate: true }), Array(4).fill('<u>q</s><a>⟦b</s>⟧'));
+    for (const row of [
+      { system: '', prompt: 'q', completion: 'b</s>' },
+      { prompt: [user], completion: 'b</s>' },
+      { instruction: 'q', output: 'b</s>' },
+    ])
+      assert.deepEqual(await read([row]), ['<u>q</s><a>⟦b</s>⟧']);
     const pair = { prompt: 'q', chosen: 'b</s>', rejected: 'c</s>' };
     assert.deepEqual(await read([pair], { format: 'preference', appliesTemplate: true }), [
       '<u>q</s><a>⟦b</s>⟧',
