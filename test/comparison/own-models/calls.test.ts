@@ -103,6 +103,22 @@ describe('The mask of a layer', () => {
       assert.ok(run.needsHayate);
     });
 
+  it('gives the export the same hidden steps of a bidirectional that was cut from a model with pooling', async () => {
+    const tagger = (x: SymbolicTensor) => {
+      const bothWays = tf.layers.bidirectional({ layer: lstm('one', { returnSequences: true }) });
+      const steps = chain(x, embedding(), bothWays);
+      chain(steps, tf.layers.globalMaxPooling1d({}));
+      return chain(steps, head());
+    };
+    const tagged = { x: ids, y: waves(ids.length) };
+    // Unlike a built-in loss, this one counts the hidden steps.
+    const loss = (_tf: unknown, y: Tensor, scores: Tensor) =>
+      tf.losses.meanSquaredError(tf.reshape(y, scores.shape), scores);
+    const run = await trainOwn(() => modelOf([4], tagger), tagged, { loss: loss as never });
+    assertPredictsAsValidated(run, tagged);
+    assert.equal(run.needsHayate, false);
+  });
+
   it('is joined with the steps of a sequence that has no mask', async () => {
     const joined = (x: SymbolicTensor) => [
       chain(x, embedding({ name: 'prefix', maskZero: false })),

@@ -25,13 +25,31 @@ const stepwiseClasses = new Set([
  */
 export function areHiddenStepsRead(layer: Layer, callers: readonly Layer[]): boolean {
   if (!callers.every((caller) => caller instanceof LayersModel)) return true;
-  const reached = new Set([layer, ...callers]);
+  const connections = callers.flatMap(connectionsOf);
+  const reached = new Set<Layer>([layer, ...callers]);
   // Iterating over a set also visits the elements that the loop adds.
-  for (const { outboundNodes } of reached) {
-    for (const { outboundLayer: next } of outboundNodes) {
+  for (const source of reached) {
+    for (const { to: next } of connections.filter(({ from }) => from === source)) {
       if (stepwiseClasses.has(next.getClassName())) reached.add(next);
       else if (!skipsHiddenSteps(next)) return true;
     }
   }
   return false;
+}
+
+/**
+ * Lists which layer of a model feeds which. A layer's own `outboundNodes` also lead into other models, such as the one
+ * that it was cut from, and an export does not have those.
+ */
+function connectionsOf(model: LayersModel): { from: Layer; to: Layer }[] {
+  const connections: { from: Layer; to: Layer }[] = [];
+  const symbols = new Set(model.outputs);
+  for (const symbol of symbols) {
+    if (model.inputs.includes(symbol)) continue;
+    for (const input of symbol.inputs) {
+      connections.push({ from: input.sourceLayer, to: symbol.sourceLayer });
+      symbols.add(input);
+    }
+  }
+  return connections;
 }
