@@ -19,7 +19,10 @@ export class NotHeldOutError extends ProgramError {}
 export interface ValidationDraw {
   /** The random numbers that it gets: those of `data`, or its own. */
   stream: 'data' | 'validation';
-  /** False if each call returns its samples in another order, so that two threads would disagree on their indices. */
+  /**
+   * False if each call returns its samples in another order, or if the checks have reordered the training samples. Two
+   * threads would then disagree on their indices.
+   */
   isRepeatable: boolean;
 }
 
@@ -47,17 +50,23 @@ export async function chooseValidationDraw(validation: RandomValidation): Promis
       'validation.data returns other samples each time that it is called, so it validates on training samples if data splits the same array; do not shuffle a shared array in place, but a copy, as in const rows = [...allRows] in both functions, or split with randomSplit',
     );
   }
-  const kept: ValidationDraw = { stream: 'data', isRepeatable };
   const probes = leading.slice(0, training?.numSamples);
   const values = probes.reduce((sum, { length }) => sum + length, 0);
-  if (training === undefined) return kept;
+  if (training === undefined) return { stream: 'data', isRepeatable };
   const share = await shareIn(training, probes);
-  if (share > 0 && isRepeatable) await rejectShuffleInData(validation, leading);
+  let isTrainingReordered = false;
+  if (share > 0 && isRepeatable) {
+    // The check calls `data` again, which reorders a dataset that reads from an array that it shuffles in place.
+    const before = checksumsOf(await leadingInputs(training));
+    await rejectShuffleInData(validation, leading);
+    isTrainingReordered = before !== checksumsOf(await leadingInputs(training));
+  }
+  const kept: ValidationDraw = { stream: 'data', isRepeatable: isRepeatable && !isTrainingReordered };
   if (values < minComparedValues || share < 1) return kept;
   // The validation samples are training samples. If they still are with other random numbers, the numbers only select
   // them, and the program means it. Otherwise the numbers generate them, and validation needs numbers of its own.
   const others = await leadingInputs(await callAgain('validation'));
-  return (await shareIn(training, others)) < 0.25 ? { stream: 'validation', isRepeatable } : kept;
+  return (await shareIn(training, others)) < 0.25 ? { ...kept, stream: 'validation' } : kept;
 }
 
 /**

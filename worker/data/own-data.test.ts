@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import type { FeedSpec } from './batch.ts';
+import { chooseValidationDraw } from './held-out.ts';
 import { ProgramData } from './program-data.ts';
 import { randomSplit } from './random-split.ts';
 
@@ -108,6 +109,20 @@ describe('Validation data', () => {
     tf.util.shuffle(rows);
     return rows;
   };
+
+  it('rules out loader threads only if its check has reordered the training samples', async () => {
+    const isRepeatableWith = async (shuffle: (rows: number[]) => unknown) => {
+      const rows = ids(0, 32);
+      // The sample 31 is in both parts, which starts the check.
+      const callAgain = async (stream: string) => indexed(stream === 'data' ? ids(31, 39) : ids(40, 48));
+      const callTrainingAgain = async () => shuffle(rows);
+      const first = await callAgain('data');
+      return (await chooseValidationDraw({ first, callAgain, training: indexed(rows), callTrainingAgain }))
+        .isRepeatable;
+    };
+    assert.equal(await isRepeatableWith((rows) => rows.reverse()), false);
+    assert.equal(await isRepeatableWith((rows) => rows.toReversed()), true);
+  });
 
   for (const [kind, datasetOf] of Object.entries({ 'in memory': inMemory, 'with getItem': indexed })) {
     const split = (rowsOf: (tf: Tf) => number[]) =>
