@@ -54,6 +54,7 @@ describe('csvDataset', () => {
     assert.deepEqual(await labelsWith(['Lyon', 'Nice']), [0, 0, 1]);
     assert.deepEqual(await labelsWith(['Lyon', 'Nice', 'lyon']), [0, 2, 1]);
     await assert.rejects(labelsWith(['Lyon']), /line 4.*column city has 'Nice'/);
+    await assert.rejects(labelsWith([1 as never]), /classes\.0 must be a string; put a number in quotes/);
     await assert.rejects(labelsWith(['Lyon', 'Lyon']), /the class 'Lyon' twice/);
     await assert.rejects(read(rows, { ...options, classes: ['Lyon'] }), /set targetType: 'class'/);
   });

@@ -55,7 +55,7 @@ const schema = options({
   categorical: names,
   target: z.string(mustBe('a column name')),
   targetType: z.enum(['number', 'standardized', 'class'], mustBe('number, standardized or class')).optional(),
-  classes: z.array(z.string(), mustBe('a list of class names')).optional(),
+  classes: z.array(z.string(mustBe('a string; put a number in quotes')), mustBe('a list of class names')).optional(),
   missing: z.enum(['error', 'mean'], mustBe('error or mean')).optional(),
 });
 
