@@ -1,7 +1,9 @@
+import { closeSync, openSync, readSync } from 'node:fs';
 import { basename, dirname } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { resultOf } from '../checkpoint/earlier-model.ts';
+import { decodeLayout, headBytes, prefixBytes } from '../checkpoint/format.ts';
 import { jobFileName } from '../checkpoint/job-directory.ts';
 import { jobFile } from '../checkpoint/jobs.ts';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
@@ -119,6 +121,22 @@ export async function finalStepOf(file: string): Promise<number | undefined> {
 export function jobNameIn(jobDirectory: string): string | undefined {
   const job = jobFile.safeParse(parseOptional(readOptional(joinLocation(jobDirectory, jobFileName)))).data;
   return job && `${job.namespace}/${job.name}`;
+}
+
+/** When a local checkpoint was saved, according to its header. Undefined if it is damaged or has no history. */
+export function savedMsOf(file: string): number | undefined {
+  const descriptor = openSync(file, 'r');
+  try {
+    const readStart = (bytes: number) => {
+      const buffer = Buffer.alloc(bytes);
+      return buffer.subarray(0, readSync(descriptor, buffer, { position: 0 }));
+    };
+    const layout = decodeLayout(readStart(headBytes(readStart(prefixBytes))));
+    const time = layout.ok ? layout.value.history?.time : undefined;
+    return time === undefined ? undefined : Date.parse(time);
+  } finally {
+    closeSync(descriptor);
+  }
 }
 
 export function jobsAt(location: string): Promise<StoredJob[]> {

@@ -337,6 +337,19 @@ describe('hayate export', () => {
       assert.throws(() => findCheckpoints(root, 'best'), /no best model/);
     });
 
+    it('takes the job that has saved last in a copy too, whose files have other times', () => {
+      const copy = (uid: string, time: string, copiedSeconds: number) => {
+        const file = putJob(uid, 'chat', 5, copiedSeconds);
+        const history = { job: 'chat', program: 'p', workers: 1, globalBatchSize: 1, time, spans: [], validations: [] };
+        writeFileSync(file, Buffer.concat(encodeCheckpoint(uid, { step: 5, tensors: [] }, [], { history })));
+        utimesSync(file, copiedSeconds, copiedSeconds);
+        return file;
+      };
+      const later = copy('uid-b', '2026-01-02T00:00:00Z', 100);
+      copy('uid-a', '2026-01-01T00:00:00Z', 200);
+      assert.deepEqual(findCheckpoints(root, undefined)[0]?.files, [later]);
+    });
+
     it('refuses to choose among names, and gives the directory of each', () => {
       putJob('uid-a', 'chat', 50, 100);
       putJob('uid-b', 'chat', 20, 200);

@@ -3,7 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { finalReport } from '@hayate/crds/worker-config.ts';
 import { runDirectory, workDirectory as workDirectoryOf } from '@hayate/local/kubelet/pod-process.ts';
-import { jobNameIn, stepOf } from '@hayate/worker/inspect/model.ts';
+import { jobNameIn, savedMsOf, stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
 import { shellQuote } from '../format.ts';
@@ -46,13 +46,21 @@ const writtenMsOf = (file: string) => statSync(file).mtimeMs;
 const jobDirectoryOf = (checkpoint: string) => dirname(checkpoint).replace(/\/\d+$/, '');
 const maxListedJobs = 10;
 
+/** Prefers the times in the headers, because the times of copied files tell only the order of the copying. */
+function lastSavedMsOf(checkpoints: readonly string[]): number {
+  const recorded = checkpoints.flatMap((file) => savedMsOf(file) ?? []);
+  return Math.max(...(recorded.length > 0 ? recorded : checkpoints.map(writtenMsOf)));
+}
+
 /**
  * Returns the checkpoints of the job that has saved last in `directory`, or of the last one that has the selected step.
  * @throws CommandError if the jobs have different names, because any of them could be meant
  */
 function ofLatestJob(directory: string, selector: CheckpointSelector): string[] {
-  const lastFirst = checkpointsBelow(directory).toSorted((a, b) => writtenMsOf(b) - writtenMsOf(a));
-  const jobs = [...Map.groupBy(lastFirst, jobDirectoryOf)].map(([path, files]) => ({ path, files }));
+  const groups = [...Map.groupBy(checkpointsBelow(directory), jobDirectoryOf)];
+  const jobs = groups
+    .map(([path, files]) => ({ path, files, savedMs: lastSavedMsOf(files) }))
+    .toSorted((a, b) => b.savedMs - a.savedMs);
   const byName = Map.groupBy(jobs, ({ path }) => jobNameIn(path) ?? 'a job without a name');
   if (byName.size > 1) {
     const lines = [...byName]
