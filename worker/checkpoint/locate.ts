@@ -1,9 +1,9 @@
-import path from 'node:path';
-import { joinLocation } from '../io/storage/location.ts';
-import type { Storage } from '../io/storage/storage.ts';
-import { findBestModel } from './best.ts';
-import { listCheckpoints } from './job-directory.ts';
-import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';
+import path from "node:path";
+import { joinLocation } from "../io/storage/location.ts";
+import type { Storage } from "../io/storage/storage.ts";
+import { findBestModel } from "./best.ts";
+import { listCheckpoints } from "./job-directory.ts";
+import { type JobFile, lastSavedMs, listJobs, readJob } from "./jobs.ts";
 
 export interface StoredJob extends JobFile {
   directory: string;
@@ -18,15 +18,15 @@ export interface StoredJob extends JobFile {
  * @throws StorageError
  */
 export async function locateJobs(location: string, storage: Storage, exceptUid?: string): Promise<StoredJob[]> {
-  const { directory, jobs } = await candidates(joinLocation(location, '.'), storage);
-  const latest = new Map<string, { job: StoredJob; writtenMs: number }>();
+  const { directory, jobs } = await candidates(joinLocation(location, "."), storage);
+  const latest = new Map<string, { job: StoredJob; savedMs: number }>();
   for (const job of jobs.filter(({ uid }) => uid !== exceptUid)) {
     const key = `${job.namespace}/${job.name}`;
-    const writtenMs = await lastWrittenMs(directory, job.uid, storage);
-    if (writtenMs === undefined || writtenMs < (latest.get(key)?.writtenMs ?? 0)) continue;
+    const savedMs = await lastSavedMs(directory, job.uid, storage);
+    if (savedMs === undefined || savedMs < (latest.get(key)?.savedMs ?? 0)) continue;
     const files = (await listCheckpoints({ directory, jobUid: job.uid }, storage)).map((file) => file.path);
     const best = await findBestModel({ directory, jobUid: job.uid }, storage);
-    latest.set(key, { job: { ...job, directory, files: files.concat(best ?? []) }, writtenMs });
+    latest.set(key, { job: { ...job, directory, files: files.concat(best ?? []) }, savedMs });
   }
   return [...latest.values()].map(({ job }) => job);
 }
