@@ -1,23 +1,23 @@
-import assert from "node:assert/strict";
-import { peakBytes } from "../../worker/compile/budget/peak.ts";
-import { hostBytes, planTraining } from "../../worker/compile/build.ts";
-import { estimatedTarget } from "../../worker/compile/plan-target.ts";
-import { gpuModelOf } from "../../worker/engine/gpu-models.ts";
-import { formatBytes } from "../../worker/format.ts";
-import type { TrainingProgram } from "../../worker/program/define.ts";
-import { parseParameters } from "../../worker/program/parameters.ts";
-import llama from "../bench/programs/llama.ts";
+import assert from 'node:assert/strict';
+import { peakBytes } from '../../worker/compile/budget/peak.ts';
+import { hostBytes, planTraining } from '../../worker/compile/build.ts';
+import { estimatedTarget } from '../../worker/compile/plan-target.ts';
+import { gpuModelOf } from '../../worker/engine/gpu-models.ts';
+import { formatBytes } from '../../worker/format.ts';
+import type { TrainingProgram } from '../../worker/program/define.ts';
+import { parseParameters } from '../../worker/program/parameters.ts';
+import llama from '../bench/programs/llama.ts';
 
 /** The table of sharded weights in docs/benchmarks.md. */
 const jobs = [
-  { size: "3B", pods: 1, ranksPerPod: 4, batchSize: 1, sequenceLength: 2048, budgetGib: 24, sharding: "Full" },
-  { size: "8B", pods: 8, ranksPerPod: 8, batchSize: 2, sequenceLength: 8192, budgetGib: 72, sharding: "Hybrid" },
-  { size: "70B", pods: 8, ranksPerPod: 8, batchSize: 1, sequenceLength: 8192, budgetGib: 72, sharding: "Full" },
+  { size: '3B', pods: 1, ranksPerPod: 4, batchSize: 1, sequenceLength: 2048, budgetGib: 24, sharding: 'Full' },
+  { size: '8B', pods: 8, ranksPerPod: 8, batchSize: 2, sequenceLength: 8192, budgetGib: 72, sharding: 'Hybrid' },
+  { size: '70B', pods: 8, ranksPerPod: 8, batchSize: 1, sequenceLength: 8192, budgetGib: 72, sharding: 'Full' },
 ] as const;
 
-describe("the choice of Auto for large jobs @long", function () {
+describe('the choice of Auto for large jobs @long', function () {
   this.timeout(600_000);
-  const target = estimatedTarget({ device: "gpu", precision: "bfloat16" }, true, gpuModelOf("NVIDIA H100"));
+  const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf('NVIDIA H100'));
 
   for (const { size, pods, ranksPerPod, batchSize, sequenceLength, budgetGib, sharding } of jobs)
     it(`fits Llama ${size} on ${pods} × ${ranksPerPod} GPUs into ${budgetGib} GiB with ${sharding}`, async () => {
@@ -26,7 +26,7 @@ describe("the choice of Auto for large jobs @long", function () {
       const ranks = { worldSize: pods * ranksPerPod, ranksPerPod };
       const budgetBytes = budgetGib * 2 ** 30;
       const request = { program, parameters, batchSize, seed: 0, recycling: true, ranks, budgetBytes };
-      const planned = await planTraining({ ...request, sharding: "Auto" }, target);
+      const planned = await planTraining({ ...request, sharding: 'Auto' }, target);
       const hostPerPod = ranksPerPod * hostBytes(planned, ranks.worldSize);
       console.log(
         `      ${formatBytes(peakBytes(planned))} per GPU, ${formatBytes(hostPerPod)} of host memory per pod`,

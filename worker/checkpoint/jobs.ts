@@ -1,13 +1,13 @@
-import { basename } from "node:path";
-import type { WorkerConfig } from "@hayate/crds/worker-config.ts";
-import { z } from "zod";
-import { isS3, joinLocation } from "../io/storage/location.ts";
-import type { ReadableFile } from "../io/storage/readable-file.ts";
-import type { Storage } from "../io/storage/storage.ts";
-import { codeOf } from "../io/storage/storage-error.ts";
-import { listDirectory, modifiedMs, readJson, withFile } from "./file.ts";
-import { jobDirectory, jobFileName, listCheckpoints } from "./job-directory.ts";
-import { readHeader } from "./tensor-file.ts";
+import { basename } from 'node:path';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { z } from 'zod';
+import { isS3, joinLocation } from '../io/storage/location.ts';
+import type { ReadableFile } from '../io/storage/readable-file.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { codeOf } from '../io/storage/storage-error.ts';
+import { listDirectory, modifiedMs, readJson, withFile } from './file.ts';
+import { jobDirectory, jobFileName, listCheckpoints } from './job-directory.ts';
+import { readHeader } from './tensor-file.ts';
 
 /** Content of job.json: the job that the checkpoints belong to. */
 export const jobFile = z.object({ namespace: z.string(), name: z.string(), uid: z.string() });
@@ -26,7 +26,7 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
   for (const jobUid of await listDirectory(directory, storage)) {
     const job = await readJob(jobDirectory({ directory, jobUid }), storage).catch((error: Error) => {
       // Skip unreadable directories, such as lost+found or another user's directory on a shared volume.
-      if (codeOf(error.cause) !== "EACCES") throw error;
+      if (codeOf(error.cause) !== 'EACCES') throw error;
       return undefined;
     });
     if (job?.uid === jobUid) jobs.push(job);
@@ -43,7 +43,7 @@ export async function lastSavedMs(directory: string, jobUid: string, storage: St
   const fileTimesMs: number[] = [];
   for (const { path } of checkpoints.toSorted((a, b) => b.attempt - a.attempt || b.step - a.step)) {
     const time = await withFile(path, storage, recordedTime);
-    if (typeof time === "string") return Date.parse(time);
+    if (typeof time === 'string') return Date.parse(time);
     const fileTimeMs = await modifiedMs(path, storage);
     if (fileTimeMs !== undefined) fileTimesMs.push(fileTimeMs);
   }
@@ -66,23 +66,23 @@ export function isNamedBy({ name, uid }: JobFile, resumeFrom: string): boolean {
  * Returns the UID of the job named `name` that this job has waited for through spec.dependsOn. Undefined if the job has
  * not waited for that name, which then stands for the latest job that had it.
  */
-export function awaitedUid({ dependencies }: Pick<WorkerConfig, "dependencies">, name: string): string | undefined {
+export function awaitedUid({ dependencies }: Pick<WorkerConfig, 'dependencies'>, name: string): string | undefined {
   return dependencies?.find((dependency) => dependency.name === name)?.uid;
 }
 
-export function missingJobMessage(directory: string, { namespace, name }: Pick<JobFile, "namespace" | "name">): string {
+export function missingJobMessage(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
   return `no earlier job ${name} of namespace ${namespace} has a checkpoint in ${directory}; ${storageAdvice(directory)}`;
 }
 
-export function goneResultMessage(directory: string, { name, uid }: Pick<JobFile, "name" | "uid">): string {
+export function goneResultMessage(directory: string, { name, uid }: Pick<JobFile, 'name' | 'uid'>): string {
   const gone = `the result of job ${name} (UID ${uid}), which this job has waited for, is gone from ${directory}`;
   return `${gone}, or was never there; ${storageAdvice(directory)}`;
 }
 
 function storageAdvice(directory: string): string {
   return isS3(directory)
-    ? "both jobs need the same checkpoint.directory"
-    : "in a cluster both jobs need the same volume in checkpoint.volumeClaimName";
+    ? 'both jobs need the same checkpoint.directory'
+    : 'in a cluster both jobs need the same volume in checkpoint.volumeClaimName';
 }
 
 /**

@@ -1,9 +1,9 @@
-import path from "node:path";
-import { joinLocation } from "../io/storage/location.ts";
-import type { Storage } from "../io/storage/storage.ts";
-import { findBestModel } from "./best.ts";
-import { listCheckpoints } from "./job-directory.ts";
-import { type JobFile, lastSavedMs, listJobs, readJob } from "./jobs.ts";
+import path from 'node:path';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { findBestModel } from './best.ts';
+import { listCheckpoints } from './job-directory.ts';
+import { type JobFile, lastSavedMs, listJobs, readJob } from './jobs.ts';
 
 export interface StoredJob extends JobFile {
   directory: string;
@@ -18,7 +18,7 @@ export interface StoredJob extends JobFile {
  * @throws StorageError
  */
 export async function locateJobs(location: string, storage: Storage, exceptUid?: string): Promise<StoredJob[]> {
-  const { directory, jobs } = await candidates(joinLocation(location, "."), storage);
+  const { directory, jobs } = await candidates(joinLocation(location, '.'), storage);
   const latest = new Map<string, { job: StoredJob; savedMs: number }>();
   for (const job of jobs.filter(({ uid }) => uid !== exceptUid)) {
     const key = `${job.namespace}/${job.name}`;

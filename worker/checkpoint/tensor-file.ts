@@ -1,17 +1,17 @@
-import { subtle } from "node:crypto";
-import { elementsOf } from "../engine/tensor.ts";
-import type { StateTensor, TensorSpec } from "../graph/saved-model.ts";
-import { joinLocation } from "../io/storage/location.ts";
-import { type ReadableFile, readBytes } from "../io/storage/readable-file.ts";
-import type { FileAccess } from "../io/storage/storage.ts";
-import { StorageError } from "../io/storage/storage-error.ts";
-import { digestTensors } from "./digest.ts";
-import { openFile } from "./file.ts";
-import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from "./format.ts";
-import { distribute, type Peers, pieceOf } from "./pieces.ts";
-import { type ElementRange, overlap, rangeOf, shardsOverlapping, wholeTensor } from "./shards.ts";
-import { blockBytes, totalBytes } from "./state-buffer.ts";
-import { drainConcurrently } from "./tasks/pool.ts";
+import { subtle } from 'node:crypto';
+import { elementsOf } from '../engine/tensor.ts';
+import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
+import type { FileAccess } from '../io/storage/storage.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
+import { digestTensors } from './digest.ts';
+import { openFile } from './file.ts';
+import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';
+import { distribute, type Peers, pieceOf } from './pieces.ts';
+import { type ElementRange, overlap, rangeOf, shardsOverlapping, wholeTensor } from './shards.ts';
+import { blockBytes, totalBytes } from './state-buffer.ts';
+import { drainConcurrently } from './tasks/pool.ts';
 
 /** A part of a tensor that is read and verified as a unit. `first` and `end` index the elements of the whole tensor. */
 interface Block extends ElementRange {
@@ -42,10 +42,10 @@ export async function readHeader(file: ReadableFile): Promise<ReturnType<typeof 
 export async function readLayout(file: ReadableFile): Promise<Decoded<Layout>> {
   const layout = await readHeader(file);
   // Another format must not count as corrupt, because the job would then start from step 0 and delete the checkpoint.
-  if ("isOtherFormat" in layout) throw new StorageError("otherFormat", layout.reason);
+  if ('isOtherFormat' in layout) throw new StorageError('otherFormat', layout.reason);
   if (!layout.ok || file.bytes === layout.value.totalBytes) return layout;
   const cut = layout.value.tensors.find((tensor) => (tensor.offset ?? -Infinity) + totalBytes([tensor]) > file.bytes);
-  return { ok: false, reason: cut ? `truncated in tensor ${cut.name}` : "longer than its header says" };
+  return { ok: false, reason: cut ? `truncated in tensor ${cut.name}` : 'longer than its header says' };
 }
 
 /** Lists the tensors of the checkpoint `file` without reading them. Shard files must be in the same directory. */
@@ -62,7 +62,7 @@ export function openTensors(
       const blocksOf = async (index: number) => {
         const shard = shards[index]!;
         const held = rangeOf({ shape, shard: { index, count: shards.length } });
-        opened[index] ??= openShard(joinLocation(file.path, "..", shard.name), shard, storage);
+        opened[index] ??= openShard(joinLocation(file.path, '..', shard.name), shard, storage);
         const part = (await opened[index]).get(name);
         if (part?.offset === undefined || elementsOf(part.shape) !== held.end - held.first)
           throw new CorruptError(`shard ${shard.name} lacks ${label}`);
@@ -91,7 +91,7 @@ async function openShard(path: string, { name, sha256 }: { name: string; sha256:
   if (!layout.ok) throw corrupt(layout.reason);
   const { tensors } = layout.value;
   const digests = tensors.map((tensor) => tensor.sha256);
-  if (shardDigest(tensors, digests) !== sha256) throw corrupt("it belongs to another checkpoint");
+  if (shardDigest(tensors, digests) !== sha256) throw corrupt('it belongs to another checkpoint');
   return new Map(tensors.map((tensor) => [tensor.name, { ...tensor, file }]));
 }
 
@@ -188,7 +188,7 @@ async function readVerified(
   const data = buffer.subarray(0, block.end - block.first);
   await readBlock(block, data);
   // Use Web Crypto, because it hashes on another thread and so does not block this thread.
-  const digest = Buffer.from(await subtle.digest("SHA-256", data as Float32Array<ArrayBuffer>)).toString("hex");
+  const digest = Buffer.from(await subtle.digest('SHA-256', data as Float32Array<ArrayBuffer>)).toString('hex');
   if (digest !== block.sha256) throw new CorruptError(`checksum mismatch in ${block.label}`);
   const { first, end } = overlap(block, range);
   return data.subarray(first - block.first, end - block.first);

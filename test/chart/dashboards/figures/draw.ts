@@ -2,13 +2,13 @@
  * Renders the output of record.ts: `npx node test/chart/dashboards/figures/draw.ts run.json` writes
  * docs/figures/dashboard-*.svg.
  */
-import { readFileSync, writeFileSync } from "node:fs";
-import path from "node:path";
-import { colors, text } from "./paint.ts";
-import type { Recording } from "./recording.ts";
-import { bars, numbers } from "./stat.ts";
-import { table } from "./table.ts";
-import { overTime, type Size } from "./time-series.ts";
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { colors, text } from './paint.ts';
+import type { Recording } from './recording.ts';
+import { bars, numbers } from './stat.ts';
+import { table } from './table.ts';
+import { overTime, type Size } from './time-series.ts';
 
 /** Size of one column (of 24) and one row of a dashboard, and the gap between panels, in pixels. */
 const cell = { width: 50, height: 34, gap: 8 };
@@ -16,16 +16,16 @@ const head = 52;
 const foot = 34;
 const titleHeight = 30;
 
-function content(panelData: Recording["panels"][number], recording: Recording, size: Size): string | Promise<string> {
+function content(panelData: Recording['panels'][number], recording: Recording, size: Size): string | Promise<string> {
   const { type } = panelData.panel;
   switch (type) {
-    case "stat":
+    case 'stat':
       return numbers(panelData, size);
-    case "timeseries":
+    case 'timeseries':
       return overTime(panelData, recording, size);
-    case "bargauge":
+    case 'bargauge':
       return bars(panelData, size);
-    case "table":
+    case 'table':
       return table(panelData, size);
     default:
       throw new Error(`unsupported panel type ${type}`);
@@ -49,7 +49,7 @@ async function svg(recording: Recording): Promise<string> {
       text(12, 21, panel.title, 13, colors.text, ' font-weight="600"'),
       `<g transform="translate(0 ${titleHeight})">`,
       await content(panelData, recording, { width: size.width, height: size.height - titleHeight }),
-      "</g></g>",
+      '</g></g>',
     );
   }
   const note = `Rendered from the dashboard's queries over a ${minutes}-minute run without GPUs. Not a Grafana screenshot.`;
@@ -60,12 +60,12 @@ async function svg(recording: Recording): Promise<string> {
     text(width - 16, 33, variables, 13, colors.dim, ' text-anchor="end"'),
     ...drawn,
     text(16, height - 13, note, 12, colors.dim),
-    "</svg>",
-    "",
-  ].join("\n");
+    '</svg>',
+    '',
+  ].join('\n');
 }
 
-const recordings = JSON.parse(readFileSync(process.argv[2] ?? "run.json", "utf8")) as Record<string, Recording>;
+const recordings = JSON.parse(readFileSync(process.argv[2] ?? 'run.json', 'utf8')) as Record<string, Recording>;
 const write = async (name: string, recording: Recording) =>
   writeFileSync(
     path.resolve(import.meta.dirname, `../../../../docs/figures/dashboard-${name}.svg`),
