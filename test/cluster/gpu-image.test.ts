@@ -20,7 +20,7 @@ describe('a release of all three images @long @linux', () => {
     const check = 'echo $LD_LIBRARY_PATH && command -v taskset && /sbin/ldconfig -p';
     const { stdout } = spawnSync('buildah', ['run', container, '--', 'sh', '-c', check], options);
     // The linker finds and loads the library as the plugin for EFA does. Node then notices that it is no addon.
-    const dlopen = ['node', '--eval', "process.dlopen({}, 'libcudart.so')"];
+    const dlopen = ['node', '--eval', "process.dlopen({ exports: {} }, 'libcudart.so')"];
     const runtime = spawnSync('buildah', ['run', container, '--', ...dlopen], options);
     execFileSync('buildah', ['rm', container], options);
     assert.match(stderr, /the GPU cannot be used: .*install driver 580.* runtimeClassName: nvidia/);

@@ -5,6 +5,7 @@ import { mkdtempSync, writeFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';
 import { pipeline } from 'node:stream';
 import { fileURLToPath } from 'node:url';
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import { kubeconfig } from '@hayate/local/api/server.ts';
 import { podResource } from '@hayate/operator/kube/core.ts';
@@ -77,7 +78,8 @@ describe('an IPv6-only cluster @e2e', function () {
         '--worker-image=w:1',
       );
       const workers = { replicas: 2, processesPerWorker: 2 };
-      await rig.apply(faultyJob('job', { parameters: { batchMs: 50 } }, { workers }));
+      const checkpoint = { everySteps: 5, volumeClaimName: 'checkpoints' };
+      await rig.apply(faultyJob('job', { parameters: { batchMs: 50 } }, { workers, checkpoint }));
       await until('the pods', () => rig.pods().length === 2);
 
       const pods = rig.pods().map(({ metadata, spec }) => ({
@@ -96,9 +98,8 @@ describe('an IPv6-only cluster @e2e', function () {
           await until(`${page} of ${authority}`, () => responds(`http://${authority}/${page}`));
         }
       }
-      await until('a checkpoint', async () =>
-        (await (await fetch('http://[fd00::10]:9464/status')).text()).includes('"checkpoint"'),
-      );
+      const statusUrl = `http://[fd00::10]:9464${statusPath(rig.status('job')!.credentials!.statusToken)}`;
+      await until('a checkpoint', async () => (await (await fetch(statusUrl)).text()).includes('"checkpoint"'));
       for (const { name, podIP } of pods) {
         await rig.run(name);
         await rig.client.patchStatus(podResource, 'default', name, { status: { podIP } });

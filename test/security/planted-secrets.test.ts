@@ -140,7 +140,8 @@ describe('planted secrets @e2e', function () {
         const access = { ...s3.env, AWS_ENDPOINT_URL, HF_ENDPOINT, HF_TOKEN: hub.token, HF_HOME: server.path('hub') };
         const args = [cli, 'run', server.write('job.yaml', JSON.stringify(job))];
         const { stdout, stderr } = await node(args, { ...proxies, ...access, AWS_CA_BUNDLE: network.caFile });
-        assert.deepEqual(proxy.targets(), new Set([AWS_ENDPOINT_URL!, HF_ENDPOINT!, data!].map(hostOf)));
+        const hosts = [AWS_ENDPOINT_URL!, HF_ENDPOINT!, data!].map(hostOf);
+        assert.deepEqual(proxy.targets(), new Set([...hosts, hub.cdnHost]));
 
         assert.doesNotMatch(stdout + stderr, planted);
         assert.deepEqual(filesWithSecrets(server.path('.hayate')), []);
