@@ -9,14 +9,16 @@ interface Installed {
   license?: unknown;
 }
 
-const query = execFileSync('npm', ['query', '.prod:not(.workspace):not(:root)'], {
-  encoding: 'utf8',
-  maxBuffer: 2 ** 28,
-});
+// npm counts the dependencies of the tests' workspace as production packages, but no user gets them.
+const shipped = ['.workspace:not([name="@hayate/test-tools"]) .prod', ':root > .prod'];
+const selector = shipped.map((each) => `${each}:not(.workspace):not([name="hayate"])`).join(', ');
+const query = execFileSync('npm', ['query', selector], { encoding: 'utf8', maxBuffer: 2 ** 28 });
 const packages = (JSON.parse(query) as Installed[]).toSorted((a, b) => (a.pkgid < b.pkgid ? -1 : 1));
 
 console.log(readFileSync('NOTICE', 'utf8'));
-for (const [text, group] of Map.groupBy(packages, licenseText)) {
+// Texts of a similar length are often the same license, and gzip stores neighbors only once.
+const byText = [...Map.groupBy(packages, licenseText)].toSorted(([a], [b]) => a.length - b.length);
+for (const [text, group] of byText) {
   const names = group.map(({ pkgid, license }) => (typeof license === 'string' ? `${pkgid} (${license})` : pkgid));
   console.log(
     `${'='.repeat(80)}\n${[...new Set(names)].join('\n')}\n\n${text || 'Distributed without a license file.'}\n`,

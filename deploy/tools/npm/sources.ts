@@ -25,7 +25,7 @@ const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
  * @param file relative to the repository root, like `sources`
  */
 export function forPackage(file: string, text: string, sources: ReadonlySet<string>): { file: string; text: string } {
-  const plain = /(?<!\.d)\.ts$/.test(file) ? withoutIndentation(toJavaScript(text)) : text;
+  const plain = /(?<!\.d)\.ts$/.test(file) ? withoutSpaces(toJavaScript(text)) : text;
   const folder = path.dirname(file);
   return {
     file: asScript(file),
@@ -47,7 +47,7 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
 function toJavaScript(source: string): string {
   const code = stripTypeScriptTypes(source);
   const blanked = parseSync('module.mjs', code)
-    .comments.filter(({ start }) => code.startsWith('/**', start) || code.startsWith('//', start))
+    .comments.filter(({ start, end }) => code.startsWith('/**', start) || code[end] === '\n')
     .reduce(
       (text, { start, end }) => text.slice(0, start) + code.slice(start, end).replaceAll(/./g, ' ') + text.slice(end),
       code,
@@ -56,12 +56,15 @@ function toJavaScript(source: string): string {
   return blanked.replaceAll(/ {2,}/g, (spaces, at: number) => (source.startsWith(spaces, at) ? spaces : ' '));
 }
 
-/** Removes indentation to make the package 2 % smaller. Indentation inside template literals is kept. */
-function withoutIndentation(code: string): string {
-  const templates: { start: number; end: number }[] = [];
-  new Visitor({ TemplateLiteral: (node) => void templates.push(node) }).visit(parseSync('module.mjs', code).program);
-  const isInTemplate = (at: number) => templates.some(({ start, end }) => start < at && at < end);
-  return code.replaceAll(/^ +(?=\S)/gm, (spaces, at: number) => (isInTemplate(at) ? spaces : ''));
+/** Spaces at the ends of a line, or beside a punctuator that cannot merge with its neighbor into another token. */
+const needlessSpaces = /(?<=^|[=,{}:?;()]) +|(?<! ) +(?=$|[=,{}:?;()])/gm;
+
+/** Removes spaces to make the package smaller. Strings, template literals and regular expressions keep theirs. */
+function withoutSpaces(code: string): string {
+  const isLiteral = new Uint8Array(code.length);
+  const mark = ({ start, end }: { start: number; end: number }) => void isLiteral.fill(1, start, end);
+  new Visitor({ Literal: mark, TemplateLiteral: mark }).visit(parseSync('module.mjs', code).program);
+  return code.replaceAll(needlessSpaces, (spaces, at: number) => (isLiteral[at] === 1 ? spaces : ''));
 }
 
 const asScript = (file: string) => file.replace(/(?<!\.d)\.ts$/, '.js');
