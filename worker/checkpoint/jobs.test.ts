@@ -8,24 +8,24 @@ import { earlierJob } from './jobs.ts';
 import { locateJobs } from './locate.ts';
 
 describe('the job of a name that has saved last', () => {
-  let directory;
+  let directory: string;
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), 'hayate-jobs-'));
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  function put(uid, step, content, modifiedSeconds) {
+  function put(uid: string, step: number, content: string | Buffer, modifiedSeconds: number) {
     mkdirSync(join(directory, uid, '1'), { recursive: true });
     writeFileSync(join(directory, uid, 'job.json'), JSON.stringify({ name: 'chat', namespace: 'team', uid }));
     const file = join(directory, uid, '1', `step-${step}.safetensors`);
     writeFileSync(file, content);
     utimesSync(file, modifiedSeconds, modifiedSeconds);
   }
-  function save(uid, step, time, modifiedSeconds) {
+  function save(uid: string, step: number, time: string, modifiedSeconds: number) {
     const history = { job: 'chat', program: 'p', workers: 1, globalBatchSize: 1, time, spans: [], validations: [] };
     put(uid, step, Buffer.concat(encodeCheckpoint(uid, { step, tensors: [] }, [], { history })), modifiedSeconds);
   }
-  async function assertLast(uid) {
+  async function assertLast(uid: string) {
     const resumed = await earlierJob(directory, { name: 'chat', namespace: 'team', uid: 'own' }, defaultStorage);
     const located = await locateJobs(directory, defaultStorage);
     assert.deepEqual([resumed?.uid, ...located.map((job) => job.uid)], [uid, uid]);
