@@ -169,7 +169,7 @@ describe('the defaults of the programs for text', function () {
     });
   });
 
-  describe('for held-out data', () => {
+  describe('for evaluation data', () => {
     it('leave the files of validationData out of a folder, unless it has no others', async () => {
       write([{ text: 'ab' }], 'all/rows.jsonl');
       const validationData = write([{ text: 'cd' }], 'all/test.jsonl');
@@ -178,7 +178,7 @@ describe('the defaults of the programs for text', function () {
         assert.deepEqual([training, validation], [['ab'], ['cd']]);
       }
       assert.deepEqual((await open({ data: server.path('all/t*'), validationData })).training, ['cd']);
-      await assert.rejects(open({ data: server.path('all') }), /"test.jsonl", which is named like held-out data/);
+      await assert.rejects(open({ data: server.path('all') }), /"test.jsonl", which is named like evaluation data/);
     });
 
     it('keep the pairs of a prompt together, by the hash of one of their chats, in any order', async () => {

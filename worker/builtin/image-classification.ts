@@ -140,7 +140,7 @@ function checkClassFolders(folder: string, found: readonly string[]): void {
   const hasClasses = (name: string) => subdirectories(join(folder, name)).some((each) => found.includes(each));
   const heldOut = found.find((name) => namesHeldOutSplit(name) && hasClasses(name));
   if (heldOut !== undefined) {
-    const problem = `${join(folder, heldOut)} is named like held-out data, but would be trained as a class`;
+    const problem = `${join(folder, heldOut)} is named like evaluation data, but would be trained as a class`;
     throw new ProgramError(
       'badData',
       `${problem}; set validationData: ${join(folder, heldOut)}, or list the classes in classes`,
@@ -150,7 +150,7 @@ function checkClassFolders(folder: string, found: readonly string[]): void {
   // is a class.
   const unlabelled = found.find((name) => namesHeldOutSplit(name) && /test/i.test(name));
   if (unlabelled !== undefined && found.length > 2) {
-    const problem = `${join(folder, unlabelled)} is named like held-out data, but would be trained as a class`;
+    const problem = `${join(folder, unlabelled)} is named like evaluation data, but would be trained as a class`;
     const others = found.filter((name) => name !== unlabelled);
     const advice = `to leave it out, set ${classesLine(others)}; to train it, set ${classesLine(found)}`;
     throw new ProgramError('badData', `${problem}; ${advice}`);
@@ -215,7 +215,7 @@ function checkTrainedPaths(folder: string, { pathOf }: ImageFolder, indices: Ite
   }
   const heldOut = [...directories].filter((directory) => directory.split('/').slice(1).some(namesHeldOutSplit));
   if (heldOut.length === 0 || heldOut.length === directories.size) return;
-  const problem = `${join(folder, heldOut[0]!)} is named like held-out data, but would be trained`;
+  const problem = `${join(folder, heldOut[0]!)} is named like evaluation data, but would be trained`;
   const advice =
     'move such images to a folder of classes for validationData, or to train on them, rename their folders';
   throw new ProgramError('badData', `${problem}; ${advice}`);

@@ -266,7 +266,7 @@ describe('what the built-in programs understand of their data', function () {
     });
 
     it('trains a class whose only row the split would hold out', async () => {
-      // Of these texts, only xe and xi have a hash below 0.1.
+      // Only the texts xe and xi have a hash below 0.1.
       const rows = ['xa', 'xb', 'xe', 'xi'].map((text) => ({ text, label: text === 'xe' ? 'rare' : 'usual' }));
       const { labels } = await classify(write('a.jsonl', rows), { validationData: undefined });
       assert.deepEqual(await labels(), [['usual', 'usual', 'rare'], ['usual']]);
@@ -456,8 +456,11 @@ describe('what the built-in programs understand of their data', function () {
       assert.match(warnings, /'cow' \] are not read/);
     });
 
-    it('trains no held-out images', async () => {
-      await assert.rejects(classify(folderOf('a', 'cat', 'cat/test', 'dog')), /cat\/test is named like held-out data/);
+    it('trains on no validation or test images', async () => {
+      await assert.rejects(
+        classify(folderOf('a', 'cat', 'cat/test', 'dog')),
+        /cat\/test is named like evaluation data/,
+      );
       const data = folderOf('b', 'cat', 'dog', 'test/cat', 'test/dog');
       await assert.rejects(classify(data), /trained as a class; set validationData: \S+b\/test,/);
       const { labels, warnings } = await classify(data, { validationData: join(data, 'test') });

@@ -126,7 +126,7 @@ describe('a dataset with several splits', () => {
       /has "Test.jsonl", .*set data: \S+rows.jsonl and validationData: \S+Test.jsonl/,
     );
     write(['nested/a.jsonl', 'nested/val/b.jsonl', 'test/a.jsonl', 'test/test.jsonl']);
-    await assert.rejects(open(server.path('nested')), /has "val\/b.jsonl", which is named like held-out data/);
+    await assert.rejects(open(server.path('nested')), /has "val\/b.jsonl", which is named like evaluation data/);
     assert.equal((await open(server.path('test'))).length, 2);
   });
 

@@ -83,7 +83,7 @@ function mixesSplits(selection: Selection): boolean {
 
 const isHeldOutSplit = (split: string) => /^(validation|test)$/.test(split);
 
-/** Whether a name says nothing but a held-out split, as `test` does, but not `web-dev`. */
+/** Whether a name says nothing but an evaluation split, as `test` does, but not `web-dev`. */
 export const namesHeldOutSplit = (name: string) => isHeldOutSplit(splitAloneIn(name));
 
 /** Returns the files that are certainly held out, if they would be trained together with other files. */
@@ -98,7 +98,7 @@ function refuseHeldOutFiles(selection: Selection): void {
   const heldOut = heldOutAmong(selection);
   if (heldOut.length === 0) return;
   const others = [...new Set(selection.names).difference(new Set(heldOut))];
-  const problem = `${selection.location} has ${quoted(heldOut[0]!)}, which is named like held-out data, but would be trained`;
+  const problem = `${selection.location} has ${quoted(heldOut[0]!)}, which is named like evaluation data, but would be trained`;
   const advice = `set data: ${selectorOf(selection, others)} and validationData: ${selectorOf(selection, heldOut)}`;
   throw new ProgramError('badData', `${problem}; ${advice}, or to train on it, list the files to read`);
 }
@@ -107,7 +107,7 @@ function refuseHeldOutFiles(selection: Selection): void {
  * Throws ProgramError if the files of a folder or glob belong to several splits, or if some of them are held out. Warns
  * if they only may be, and if the files of one split lie beside files of no split, which `load_dataset` would leave
  * out.
- * @param isValidation whether the files are known to be validation data, which may have held-out names
+ * @param isValidation whether the files are known to be validation data, which may be named like it
  */
 export function refuseMixedFiles(selection: Selection, isValidation = false): void {
   const splits = groupBySplit(selection.names);

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import type { FeedSpec } from './batch.ts';
-import { chooseValidationDraw } from './held-out.ts';
 import { ProgramData } from './program-data.ts';
 import { randomSplit } from './random-split.ts';
+import { chooseValidationDraw } from './validation-leaks.ts';
 
 type Data = TrainingProgram['data'];
 type Tf = Parameters<Data>[0]['tf'];

@@ -9,13 +9,6 @@ import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
 import { isTfDataset } from './elements.ts';
 import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
-import {
-  chooseValidationDraw,
-  NotHeldOutError,
-  rejectReshuffledSplit,
-  usualDraw,
-  type ValidationDraw,
-} from './held-out.ts';
 import { LoaderPool, type PoolOptions, prefetchBatches } from './loader/pool.ts';
 import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
@@ -36,6 +29,13 @@ import {
 import { createScope, type DataScope, type DataSummary, maxSources, type TrainingText, withScope } from './scope.ts';
 import { type ShardedBatch, ShardedDataset } from './shards/sharded-dataset.ts';
 import { type Context, type DataShard, type DataSource, dataContextOf, type StepRange } from './source.ts';
+import {
+  chooseValidationDraw,
+  rejectReshuffledSplit,
+  usualDraw,
+  type ValidationDraw,
+  ValidationLeakError,
+} from './validation-leaks.ts';
 
 type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 
@@ -244,7 +244,7 @@ export class ProgramData implements DataSource {
     };
     // Training reports data that cannot be read, but a job that would validate on training samples must not start.
     await open().catch((error: unknown) => {
-      if (error instanceof NotHeldOutError) throw error;
+      if (error instanceof ValidationLeakError) throw error;
     });
     const { isRandom, isStable, ...samples } = await probe(open);
     return {

@@ -14,7 +14,7 @@ const dispatch = () => (storage.getStore()?.random ?? original)();
 
 /**
  * The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically. See
- * data/held-out.ts for the exception.
+ * data/validation-leaks.ts for the exception.
  */
 const streams = { module: -1, data: -2, probe: -3, secondProbe: -4, validation: -5 };
 

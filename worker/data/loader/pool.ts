@@ -3,7 +3,6 @@ import { getHeapStatistics } from 'node:v8';
 import { textOf } from '../../errors/program-error.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { IndexedDataset } from '../../program/define.ts';
-import type { ValidationDraw } from '../held-out.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';
@@ -11,6 +10,7 @@ import type { SkippedSample } from '../sample-error.ts';
 import type { BatchIndices, DataPart } from '../samples.ts';
 import type { DataScope } from '../scope.ts';
 import type { ShardedBatch } from '../shards/sharded-dataset.ts';
+import type { ValidationDraw } from '../validation-leaks.ts';
 import { type Chunk, loadChunk } from './chunk.ts';
 import { type LoaderLimits, threadsToAdd } from './sizing.ts';
 

@@ -14,7 +14,7 @@ type Shape = readonly number[];
 export interface Broadcast {
   shorter: Shape;
   longer: Shape;
-  /** Its stack leads to the line of the program. */
+  /** The stack of this error leads to the program's line that broadcasts. */
   origin: Error;
 }
 

@@ -13,7 +13,7 @@ import { copyOfBatch, gather, isMapStyle } from './samples.ts';
  * and take their part of it. This module finds the programs for which that would validate on training samples.
  */
 
-export class NotHeldOutError extends ProgramError {}
+export class ValidationLeakError extends ProgramError {}
 
 /** How `validation.data` must be called. */
 export interface ValidationDraw {
@@ -38,14 +38,14 @@ export interface RandomValidation {
   callTrainingAgain: () => Promise<unknown>;
 }
 
-/** Throws {@link NotHeldOutError} if `validation.data` returns other samples in each call. */
+/** Throws {@link ValidationLeakError} if `validation.data` returns other samples in each call. */
 export async function chooseValidationDraw(validation: RandomValidation): Promise<ValidationDraw> {
   const { first, callAgain, training } = validation;
   const leading = await leadingInputs(first);
   const second = await callAgain('data');
   const isRepeatable = checksumsOf(leading) === checksumsOf(await leadingInputs(second));
   if (!isRepeatable && (await contentOf(await callAgain('data'))) !== (await contentOf(await callAgain('data')))) {
-    throw new NotHeldOutError(
+    throw new ValidationLeakError(
       'badData',
       'validation.data returns other samples each time that it is called, so it validates on training samples if data splits the same array; do not shuffle a shared array in place, but a copy, as in const rows = [...allRows] in both functions, or split with randomSplit',
     );
@@ -70,7 +70,7 @@ export async function chooseValidationDraw(validation: RandomValidation): Promis
 }
 
 /**
- * Throws {@link NotHeldOutError} if `validation.data` draws its samples from an array that `data` shuffles in place.
+ * Throws {@link ValidationLeakError} if `validation.data` draws from an array that `data` shuffles in place.
  * The same random numbers then give the two functions different orders.
  */
 async function rejectShuffleInData(
@@ -81,19 +81,19 @@ async function rejectShuffleInData(
   if (!drawsSamples) return;
   await callTrainingAgain();
   if (checksumsOf(leading) === checksumsOf(await leadingInputs(await callAgain('data')))) return;
-  throw new NotHeldOutError(
+  throw new ValidationLeakError(
     'badData',
     'data shuffles an array in place from which validation.data then draws, so validation would measure training samples; shuffle a copy, as in const rows = [...allRows] in both functions, or split with randomSplit',
   );
 }
 
-/** Throws {@link NotHeldOutError} if two `tf.data` datasets are the parts of a shuffle whose order is not fixed. */
+/** Throws {@link ValidationLeakError} if two `tf.data` datasets are the parts of a shuffle whose order is not fixed. */
 export function rejectReshuffledSplit(training: Dataset, validation: Dataset): void {
   const cuts = [training, validation].map(shuffledCutOf);
   if (cuts.includes(undefined) || !cuts.some((cut) => cut?.by === 'skip')) return;
   const [{ fixedOrder }, other] = cuts as [ShuffledCut, ShuffledCut];
   if (fixedOrder !== undefined && fixedOrder === other.fixedOrder) return;
-  throw new NotHeldOutError(
+  throw new ValidationLeakError(
     'badData',
     "validation.data and data split a dataset with take and skip after a shuffle whose order changes, so validation would measure training samples; fix the order in both with shuffle(bufferSize, 'a seed', false), or split before the shuffle",
   );
