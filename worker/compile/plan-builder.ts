@@ -25,7 +25,7 @@ import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 export interface PlannerOptions extends SearchOptions, MachineOptions {
   algorithm?: string;
   /** `communication.order`. It affects the predicted times that the user sees, but never the choice of a plan. */
-  order?: AllReducePlan['order'];
+  order?: AllReducePlan['order'] | undefined;
   /** Fixes the samples per rank and pass. If unset, the planner chooses them. */
   microBatchSize?: number | undefined;
   compilation?: CompileOptions;
