@@ -25,7 +25,7 @@ const pure = [
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|elastic|failure|phases)\//,
-  /^worker\/engine\/(engine|attention-choice|block-quantization|device-memory|gpu-models|grouped-blocks|tensor|kernel-call|computation|updates|nf4|(generated\/)?host-kernels|random|window)\.ts$/,
+  /^worker\/engine\/(engine|attention-choice|block-quantization|device-memory|gpu-models|grouped-blocks|tensor|kernel-call|computation|updates|fp8|nf4|quantized-matrix|scaled-codes|(generated\/)?host-kernels|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|saved-model|weight-names)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,

@@ -3,6 +3,7 @@ import { z } from 'zod';
 import { groupedByCase } from '../data/class-names.ts';
 import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
 import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
+import { quantizations } from '../engine/quantized-matrix.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
@@ -35,7 +36,7 @@ export const fineTuningParameters = z.object({
   earlyStoppingThreshold: z.number().min(0).optional(),
   maxSkippedSamples: z.int().min(0).default(0),
   lora: loraConfig.optional(),
-  quantization: z.literal('nf4').optional(),
+  quantization: z.enum(quantizations).optional(),
   attentionDropout: probability.default(0),
   learningRate: z.number().positive().optional(),
   lrSchedulerType: z.enum(['linear', 'cosine', 'cosine_with_min_lr', 'constant']).default('linear'),

@@ -6,6 +6,7 @@ import { allTensors } from '../checkpoint/state-buffer.ts';
 import type { BuildRequest } from '../compile/build.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import type { EngineSettings } from '../engine/engine.ts';
+import { quantizations } from '../engine/quantized-matrix.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../models/export/write-model.ts';
@@ -142,12 +143,13 @@ describe('fine-tuning methods', function () {
     const sparse = ['granitemoe', 'qwen3_moe', 'qwen3_5_moe', 'qwen3_next', 'glm4_moe', 'glm4_moe_lite', 'gemma4_moe'];
     const withMamba = ['granitemoehybrid', 'nemotron_h'];
     for (const model of [...dense, ...sparse, ...withMamba, 'gpt_oss-mxfp4'])
-      it(`trains ${model} with QLoRA in bfloat16 @long`, async () => {
-        const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
-        const { losses } = await (await open('dpo', model, pairs, qlora)).train('xla', { precision: 'bfloat16' });
-        assertClose(losses, [Math.LN2]);
-        assert.ok(losses.at(-1)! < Math.LN2, losses.join());
-      });
+      for (const quantization of quantizations)
+        it(`trains ${model} with LoRA on ${quantization} in bfloat16 @long`, async () => {
+          const qlora = { quantization, lora: { targetModules: 'all-linear' } };
+          const { losses } = await (await open('dpo', model, pairs, qlora)).train('xla', { precision: 'bfloat16' });
+          assertClose(losses, [Math.LN2]);
+          assert.ok(losses.at(-1)! < Math.LN2, losses.join());
+        });
 
     it('trains the text model of Qwen3.5 with QLoRA in bfloat16 @long', async () => {
       const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };

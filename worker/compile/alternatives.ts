@@ -1,5 +1,6 @@
 import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import { minQuantizationSpeedup } from '../communication/schedule/advice.ts';
+import { dequantizingKernels, isDequantizing } from '../engine/quantized-matrix.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatCount } from '../format.ts';
 import type { ShorterLength } from '../graph/example.ts';
@@ -33,7 +34,9 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   // of segments, because the segments are already short.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
-    smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
+    smallest.sharding === kind
+      ? smallest
+      : { ...smallest, sharding: kind, regathered: 1, transposedCopies: 0, forwardSegments };
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
@@ -135,7 +138,8 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     weights.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
   const trained = elementsIn(graph.variables);
   const frozen = elementsIn(graph.constants.filter(({ weight }) => weight !== undefined));
-  const isQuantized = graph.nodes.some(({ kernel }) => kernel === 'DequantizeNf4');
+  const isQuantized = graph.nodes.some(isDequantizing);
+  const isFp8 = graph.nodes.some(({ kernel }) => kernel === dequantizingKernels.fp8);
   const canQuantize = precision !== undefined && described.model.pretrained !== undefined && !isQuantized;
   const frozenBytes = precision === 'bfloat16' ? 2 : 4;
   const shards = workingShards(strategy.sharding, machine);
@@ -150,6 +154,12 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
       remedies.push({ advice: 'use LoRA with quantization: nf4', savedBytes: savedByFreezing(nf4Bytes) });
   } else if (canQuantize) {
     remedies.push({ advice: 'set quantization: nf4', savedBytes: ((frozenBytes - nf4Bytes) * frozen) / shards });
+  } else if (isFp8) {
+    // A word of FP8 holds four weights.
+    const words = elementsIn(
+      graph.nodes.filter(isDequantizing).map(({ inputs }) => ({ value: inputs['x'] as number })),
+    );
+    remedies.push({ advice: 'set quantization: nf4', savedBytes: ((1 - nf4Bytes) * 4 * words) / shards });
   }
   if (precision !== undefined && precision !== 'bfloat16') {
     const savedBytes = activationBytes / 2 + (isQuantized ? 0 : (2 * frozen) / shards);

@@ -27,6 +27,7 @@ import { expectedBaseWeights } from './base-weights.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
+import { describeFp8 } from './fp8-notes.ts';
 import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
@@ -218,6 +219,7 @@ export async function planTraining(
     ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder],
     notes: [
       ...describeLora(described.model),
+      ...describeFp8(captured, planned.strategy, target),
       ...(segmentNotes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...segmentNotes]),
       ...(searchNote === undefined ? [] : [searchNote]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),

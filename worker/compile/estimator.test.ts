@@ -42,7 +42,14 @@ describe('the estimate of a deep model @integration', function () {
     it(`is that of the whole plan, for ${name}`, async () => {
       const { estimator, builder, machine, traces } = await trace(config, options);
       assert.ok(traces.training.graph.repeats);
-      const plain = { recomputation: 0, forwardSegments: 21, lossChunks: 1, microBatches: 1, regathered: 0 };
+      const plain = {
+        recomputation: 0,
+        forwardSegments: 21,
+        lossChunks: 1,
+        microBatches: 1,
+        regathered: 0,
+        transposedCopies: 0,
+      };
       const strategies: Strategy[] = [
         { ...plain, sharding: 'None' },
         { ...plain, sharding: 'Optimizer', recomputation: 3, forwardSegments: 42, microBatches: 2 },
@@ -99,7 +106,14 @@ describe('the estimate of a deep model @integration', function () {
 
   it('gives the first layer the executables of the others', async () => {
     const { builder } = await trace({ num_hidden_layers: 16 });
-    const strategy = { recomputation: 3, forwardSegments: 16, lossChunks: 1, microBatches: 1, regathered: 0 };
+    const strategy = {
+      recomputation: 3,
+      forwardSegments: 16,
+      lossChunks: 1,
+      microBatches: 1,
+      regathered: 0,
+      transposedCopies: 0,
+    };
     const { graph } = await builder.compile({ ...strategy, sharding: 'Optimizer' });
     const device = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 } as const;
     for (const role of ['forward', 'backward']) {

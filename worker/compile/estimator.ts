@@ -198,7 +198,8 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
  * recomputation level 2.25 becomes 0.75 × level 2 + 0.25 × level 3.
  */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
-  const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
+  const fractional = ['recomputation', 'regathered', 'transposedCopies'] as const;
+  const dimension = fractional.find((name) => !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];
   const lower = Math.floor(strategy[dimension]);
   const share = strategy[dimension] - lower;

@@ -3,7 +3,7 @@ import { digestTensors } from '../checkpoint/digest.ts';
 import { allocateState, allTensors, byteChunks, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { hostFloat32 } from '../engine/engine.ts';
 import { initializeTensor } from '../engine/fill.ts';
-import { nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
+import { packedWords, quantizations, quantize } from '../engine/quantized-matrix.ts';
 import { tf } from '../engine/tf.ts';
 import { initializationOf, quantizedWeight, withLargeWeights } from '../engine/tfjs/large-weights.ts';
 import { captureTraining } from '../graph/capture.ts';
@@ -60,27 +60,28 @@ describe('deferred initialization', function () {
     }
   });
 
-  it('quantizes a random matrix on the task pool, to the same words with any number of shards', async () => {
-    await tf.setBackend('cpu');
-    const shape = [301, 499];
-    const placeholder = await withLargeWeights('deferred', async () => {
-      const layer = tf.layers.dense({ units: shape[1]!, useBias: false });
-      layer.build([null, shape[0]!]);
-      return layer.getWeights()[0]!;
-    }).then((kernel) => kernel.dataSync<'float32'>());
-    const initialization = initializationOf(quantizedWeight(placeholder, shape));
-    assert.notEqual(typeof initialization, 'function', 'a function would run on the calling thread');
-    const tensors = [{ name: 'kernel', shape: nf4Shape(shape), initialization }];
-    const matrix = initializeTensor(new Float32Array(301 * 499), initializationOf(placeholder));
-    const expected = Buffer.from(quantizeNf4(matrix).buffer);
-    for (const count of [1, 2, 7, 64]) {
-      const shards = Array.from({ length: count }, (_, index) =>
-        allocateState({ tensors: [{ ...tensors[0]!, shard: { index, count } }] }),
-      );
-      for (const state of shards) await initializeState({ tensors }, state);
-      assert.ok(Buffer.concat(shards.flatMap((state) => byteChunks(state.tensors[0]!.data))).equals(expected));
-    }
-  });
+  for (const format of quantizations)
+    it(`quantizes a random matrix to ${format} on the task pool, to the same words with any number of shards`, async () => {
+      await tf.setBackend('cpu');
+      const shape = [301, 499];
+      const placeholder = await withLargeWeights('deferred', async () => {
+        const layer = tf.layers.dense({ units: shape[1]!, useBias: false });
+        layer.build([null, shape[0]!]);
+        return layer.getWeights()[0]!;
+      }).then((kernel) => kernel.dataSync<'float32'>());
+      const initialization = initializationOf(quantizedWeight(placeholder, { format, shape }));
+      assert.notEqual(typeof initialization, 'function', 'a function would run on the calling thread');
+      const tensors = [{ name: 'kernel', shape: [packedWords({ format, shape })], initialization }];
+      const matrix = initializeTensor(new Float32Array(301 * 499), initializationOf(placeholder));
+      const expected = Buffer.from(quantize({ format, shape }, matrix).buffer);
+      for (const count of [1, 2, 7, 64]) {
+        const shards = Array.from({ length: count }, (_, index) =>
+          allocateState({ tensors: [{ ...tensors[0]!, shard: { index, count } }] }),
+        );
+        for (const state of shards) await initializeState({ tensors }, state);
+        assert.ok(Buffer.concat(shards.flatMap((state) => byteChunks(state.tensors[0]!.data))).equals(expected));
+      }
+    });
 
   it('gives the values of immediate initialization, also on threads and if the program reads a weight', async () => {
     const request = requestFor((tf) => {

@@ -2,6 +2,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import type { Link } from '../communication/schedule/cost.ts';
 import type { EngineSettings } from '../engine/engine.ts';
+import { hasFp8Units } from '../engine/fp8.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
 import type { MemoryOptions } from './plan-target.ts';
 import type { PodRanks } from './planned-sharding.ts';
@@ -26,6 +27,8 @@ export interface Machine extends Required<PodRanks> {
 
 export interface Speeds {
   matmulFlopsPerSecond: number;
+  /** For matmuls with FP8 weights, including the rounding of their inputs and the scaling of their results. */
+  fp8FlopsPerSecond: number;
   attentionFlopsPerSecond: number;
   memoryBytesPerSecond: number;
   /** The time to launch a kernel that is not fused. */
@@ -58,6 +61,8 @@ const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
 /** The fraction of a GPU's published peak speed that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
 const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
+/** FP8 has twice the peak speed of bfloat16. Layers of Llama 8B on an H200 gained this much in their matmuls. */
+const fp8Speedup = 1.7;
 /** On 8 H100s, NCCL reaches a bus bandwidth of 370 GB/s, out of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
 const gpuLinkEfficiency = 0.82;
 
@@ -102,9 +107,11 @@ export function machineOf(
 }
 
 function gpuSpeeds(gpu: GpuModel, precision: EngineSettings['precision']): Speeds {
+  const { bfloat16, [precision]: peak } = gpu.flopsPerSecond;
   return {
-    matmulFlopsPerSecond: gpuEfficiency.matmul * gpu.flopsPerSecond[precision],
-    attentionFlopsPerSecond: gpuEfficiency.attention * gpu.flopsPerSecond[precision],
+    matmulFlopsPerSecond: gpuEfficiency.matmul * peak,
+    fp8FlopsPerSecond: gpuEfficiency.matmul * (hasFp8Units(gpu.computeCapability) ? fp8Speedup * bfloat16 : peak),
+    attentionFlopsPerSecond: gpuEfficiency.attention * peak,
     memoryBytesPerSecond: gpuEfficiency.memory * gpu.memoryBytesPerSecond,
     kernelSeconds: 2e-6,
     segmentSeconds: 50e-6,
@@ -117,6 +124,7 @@ function gpuSpeeds(gpu: GpuModel, precision: EngineSettings['precision']): Speed
 function cpuSpeeds(cores: number): Speeds {
   return {
     matmulFlopsPerSecond: cores * core.flopsPerSecond,
+    fp8FlopsPerSecond: cores * core.flopsPerSecond,
     attentionFlopsPerSecond: (cores * core.flopsPerSecond) / 4,
     memoryBytesPerSecond: Math.min(cores, maxCoresForMemory) * core.memoryBytesPerSecond,
     kernelSeconds: 2e-6,
@@ -126,12 +134,18 @@ function cpuSpeeds(cores: number): Speeds {
   };
 }
 
+const arithmeticOf = {
+  attention: 'attentionFlopsPerSecond',
+  fp8: 'fp8FlopsPerSecond',
+  fused: 'matmulFlopsPerSecond',
+  other: 'matmulFlopsPerSecond',
+} as const;
+
 /** The roofline model (Williams et al., 2009): each kernel is bound by either arithmetic or memory traffic. */
 export function secondsOfKernels(kernels: readonly KernelWork[], speeds: Speeds): number {
   let seconds = 0;
   for (const { flops, bytes, kind } of kernels) {
-    const flopsPerSecond = kind === 'attention' ? speeds.attentionFlopsPerSecond : speeds.matmulFlopsPerSecond;
-    seconds += Math.max(flops / flopsPerSecond, bytes / speeds.memoryBytesPerSecond);
+    seconds += Math.max(flops / speeds[arithmeticOf[kind]], bytes / speeds.memoryBytesPerSecond);
     if (kind !== 'fused') seconds += speeds.kernelSeconds;
   }
   return seconds;

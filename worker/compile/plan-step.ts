@@ -33,10 +33,13 @@ export interface StepOptions {
   gradientType?: 'f32' | 'bf16';
   /** The bits per value for `communication.quantization`. See `gradientFormatOf` for when this setting is ignored. */
   quantizedBits?: QuantizedBits | undefined;
-  /** Each of the next three options overrides one field of the `Strategy`. The planner chooses the unset fields. */
+  /** Whether the device multiplies in FP8. The planner sets this from its target. */
+  multipliesFp8?: boolean;
+  /** Each of the next four options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
   regathered?: number | undefined;
+  transposedCopies?: number | undefined;
   /** The number of micro-batches in a step. Defaults to 1. */
   microBatches?: number | undefined;
 }
@@ -120,6 +123,8 @@ export function segmentedStep(
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
   const shardingOptions = { worldSize, ranksPerPod, gradientType, quantizedBits, regathered, hasMicroBatches };
+  const { transposedCopies = 0 } = options;
+  const transposesFp8 = options.multipliesFp8 === true || transposedCopies > 0;
   const step = segmentTraining(captured, {
     optimizer,
     device,
@@ -130,6 +135,7 @@ export function segmentedStep(
     allReduce,
     sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },
     shardedWeights: sharding.weights,
+    transposedCopies: transposesFp8 ? transposedCopies : undefined,
     skipsNonFinite,
   });
   const { graph, buckets, gathers, prologue } = step;

@@ -1,5 +1,6 @@
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import { capacityOf } from '../engine/device-memory.ts';
+import { hasFp8Units } from '../engine/fp8.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
 import { callProgram } from '../errors/program-error.ts';
 import { formatBytes } from '../format.ts';
@@ -65,7 +66,7 @@ export class Planner {
   private constructor(requested: PlanRequest, target: PlanTarget, traces: Traces) {
     const { device = 'cpu', precision = 'float32' } = target.compiler?.settings ?? {};
     const { ignored, ...format } = gradientFormatOf(requested, traces.training.graph, target);
-    const request = { ...requested, ...format };
+    const request = { ...requested, ...format, multipliesFp8: hasFp8Units(target.compiler?.computeCapability ?? 0) };
     this.#requested = requested;
     this.request = request;
     this.ignoredSettings = [...ignoredAlgorithm(request, device), ...ignored, ...cappedBudget(request)];

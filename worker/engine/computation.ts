@@ -1,10 +1,21 @@
 import type { KernelCall } from './kernel-call.ts';
 import { type DType, elementsOf } from './tensor.ts';
 
-/** How a tensor is stored, in MLIR's notation. A float32 tensor may be stored as `bf16`, and pixels as `ui8`. */
-export type ElementType = 'f32' | 'bf16' | 'i32' | 'ui32' | 'ui8' | 'i1';
+/**
+ * How a tensor is stored, in MLIR's notation. A float32 tensor may be stored as `bf16`, and pixels as `ui8`. FP8 occurs
+ * only within kernels.
+ */
+export type ElementType = 'f32' | 'bf16' | 'f8E4M3FN' | 'i32' | 'ui32' | 'ui8' | 'i1';
 
-export const elementBytes: Readonly<Record<ElementType, number>> = { f32: 4, bf16: 2, i32: 4, ui32: 4, ui8: 1, i1: 1 };
+export const elementBytes: Readonly<Record<ElementType, number>> = {
+  f32: 4,
+  bf16: 2,
+  f8E4M3FN: 1,
+  i32: 4,
+  ui32: 4,
+  ui8: 1,
+  i1: 1,
+};
 
 export const elementTypes: Readonly<Record<DType, ElementType>> = { float32: 'f32', int32: 'i32', bool: 'i1' };
 

@@ -1,5 +1,6 @@
-import { nf4BlockSize, nf4Runs, quantizeNf4 } from './nf4.ts';
+import { blockSizeOf, packedRuns, type QuantizedMatrix, quantize } from './quantized-matrix.ts';
 import { fillUniform, generator } from './random.ts';
+import { elementsOf } from './tensor.ts';
 
 /**
  * A distribution for initializing a tensor. If `limit` is set, it is a normal distribution with standard deviation
@@ -14,10 +15,10 @@ export interface Distribution {
 
 type SeededDistribution = Distribution & { key: readonly [number, number] };
 
-/** A matrix in NF4. `nf4` describes its values before quantization, in the order `[outputs, inputs]`. */
+/** A quantized matrix. `values` describes its values before quantization, in the order `[outputs, inputs]`. */
 interface QuantizedFill {
-  nf4: Fill;
-  elements: number;
+  quantized: QuantizedMatrix;
+  values: Fill;
 }
 
 /** A serializable description of a tensor's values. Every thread computes the same values from it. */
@@ -30,7 +31,7 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
   if (typeof initialization === 'function') target.set(initialization().subarray(first, first + target.length));
   else if (initialization === 0) clear(target);
   else if (typeof initialization === 'number') target.fill(initialization);
-  else if ('nf4' in initialization) fillQuantized(initialization, target, first);
+  else if ('quantized' in initialization) fillQuantized(initialization, target, first);
   else {
     const { mean, scale, limit, key } = initialization;
     if (limit === undefined) fillUniform({ key, min: mean - scale, width: 2 * scale }, target, first);
@@ -40,19 +41,21 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
 }
 
 /**
- * A quantized matrix is generated in chunks of this many NF4 blocks. A chunk is 256 KiB of floats, so it stays in the
- * CPU cache between sampling and quantization.
+ * A quantized matrix is generated in chunks of about this many elements. A chunk is 256 KiB of floats, so it stays in
+ * the CPU cache between sampling and quantization.
  */
-const nf4BlocksPerChunk = 1024;
+const quantizedChunkElements = 2 ** 16;
 
-function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
-  const chunk = new Float32Array(nf4BlocksPerChunk * nf4BlockSize);
+function fillQuantized({ quantized, values }: QuantizedFill, target: Float32Array, first: number): void {
+  const elements = elementsOf(quantized.shape);
+  const blockSize = blockSizeOf(quantized);
+  const chunk = new Float32Array(blockSize * Math.ceil(quantizedChunkElements / blockSize));
   const end = first + target.length;
   for (let start = 0; start < elements; start += chunk.length) {
-    const runs = nf4Runs(elements, start, Math.min(elements, start + chunk.length));
+    const runs = packedRuns(quantized, start, Math.min(elements, start + chunk.length));
     const held = runs.filter(({ to, length }) => to < end && to + length > first);
     if (held.length === 0) continue;
-    const packed = quantizeNf4(initializeTensor(chunk.subarray(0, elements - start), nf4, start));
+    const packed = quantize(quantized, initializeTensor(chunk.subarray(0, elements - start), values, start));
     for (const { from, to, length } of held) {
       const words = packed.subarray(from, from + length);
       target.set(words.subarray(Math.max(0, first - to), end - to), Math.max(0, to - first));

@@ -1,5 +1,6 @@
 // AssemblyScript. The inner loops of host-kernels.ts. Counts are multiples of 8, so that no loop has a scalar tail.
 
+export { quantizeRow } from './fp8';
 export { quantize, dequantize } from './nf4';
 export { decodeBytes, decodeNibbles } from './scaled-codes';
 export { transposeWords, transposeHalves } from './transpose';

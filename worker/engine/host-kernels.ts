@@ -20,6 +20,7 @@ interface Kernels {
   toFloat16: Round;
   quantize: Nf4Kernel;
   dequantize: Nf4Kernel;
+  quantizeRow: (values: number, count: number, codes: number, maxCode: number, minMaximum: number) => number;
   decodeBytes: DecodeRow;
   decodeNibbles: DecodeRow;
   transposeWords: TransposeTile;

@@ -2,13 +2,8 @@ import { kernelsWith, pageBytes } from './host-kernels.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
- * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"). The results match bitsandbytes without double quantization. A
- * matrix is quantized in PyTorch's order, `[outputs, inputs]`, in blocks that each have their own scale. Stacked expert
- * matrices, `[experts, outputs, inputs]`, are already in that order.
- *
- * The result is a vector of 32-bit words, so checkpoints and transfers treat it like any float32 tensor. It holds the
- * absolute maximum of each block, followed by the 4-bit codes. Each word packs eight codes, lowest bits first. A word
- * of codes may look like NaN, so it must be copied as bytes and never as a number.
+ * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"), which takes 4.5 bits per element. The results match bitsandbytes
+ * without double quantization. The scale of a block is its absolute maximum. See quantized-matrix.ts for the layout.
  */
 
 export const nf4BlockSize = 64;
@@ -22,26 +17,7 @@ export const nf4Levels = Float32Array.from([
 ]);
 const midpoints = nf4Levels.slice(1).map((level, at) => (level + nf4Levels[at]!) / 2);
 
-export const isStack = (shape: readonly number[]) => shape.length === 3;
-
 export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shape) / nf4BlockSize);
-
-/** The shape of a quantized matrix. It takes 4.5 bits per element. */
-export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
-
-/**
- * Supports quantizing a matrix in parts. The part from element `first` up to `end` is quantized on its own, and then
- * copied into the whole quantized matrix. Returns the two ranges to copy: the block maxima and the codes. `from` is the
- * word offset in the part, and `to` is the word offset in the whole matrix. `first` must be the start of a block.
- */
-export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
-  const block = first / nf4BlockSize;
-  const count = nf4Blocks([end - first]);
-  return [
-    { from: 0, to: block, length: count },
-    { from: count, to: nf4Blocks([elements]) + block * nf4WordsPerBlock, length: count * nf4WordsPerBlock },
-  ];
-}
 
 /** This many blocks fit into one page of WebAssembly memory. */
 const blocksPerCall = 128;
@@ -61,7 +37,7 @@ function kernelWith(table: Float32Array) {
 export function quantizeNf4(values: Float32Array): Float32Array {
   const { quantize, floats, maxima, codes, tableAt } = kernelWith(midpoints);
   const blocks = nf4Blocks([values.length]);
-  const packed = new Uint32Array(nf4Shape([values.length])[0]!);
+  const packed = new Uint32Array(blocks * (1 + nf4WordsPerBlock));
   for (let first = 0; first < blocks; first += blocksPerCall) {
     const part = values.subarray(first * nf4BlockSize, (first + blocksPerCall) * nf4BlockSize);
     const count = nf4Blocks([part.length]);

@@ -1,5 +1,5 @@
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
-import { nf4Shape } from '../engine/nf4.ts';
+import { packedWords } from '../engine/quantized-matrix.ts';
 import { hasDefaultGates } from '../engine/tfjs/checked-layers.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
@@ -42,11 +42,11 @@ export function describeModel<P>(
   // Checkpoints list the frozen weights in the order of `model.weights`, as far as it has them.
   const tensors = [...tree.model.weights, ...tree.weights.map(({ variable }) => variable)];
   const initial = [...new Set(tensors)].map((weight): [string, StateTensor] => {
-    const { name, isQuantized } = originOf(weight);
+    const { name, quantized } = originOf(weight);
     const { val } = asWeight(weight);
     const data = val.dataSync() as Float32Array;
-    if (!isQuantized) return [name, { name, shape: val.shape, data }];
-    return [name, { name, shape: nf4Shape(val.shape), data: quantizedWeight(data, val.shape) }];
+    if (quantized === undefined) return [name, { name, shape: val.shape, data }];
+    return [name, { name, shape: [packedWords(quantized)], data: quantizedWeight(data, quantized) }];
   });
   let pretrained = pretrainedParts(tree).info;
   if (pretrained && initialWeightsSource(program, parameters, { pretrained }) !== pretrained.source?.name)

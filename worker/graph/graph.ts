@@ -72,6 +72,8 @@ export type Resident = { value: ValueId } & (
   | { kind: 'gradients'; region?: number }
   /** A buffer that accumulates gradients in sharded training. Initially zero. */
   | { kind: 'accumulator' }
+  /** The transposed codes of a frozen FP8 weight. The plan's prologue computes them. */
+  | { kind: 'transposed' }
   /** The relative quantization error of this rank's latest gradients. Initially zero. */
   | { kind: 'roundingError' }
   /** This rank's index within a group of `size` ranks that are `stride` apart. */

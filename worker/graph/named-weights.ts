@@ -1,7 +1,7 @@
 import { tf } from '../engine/tf.ts';
 import type { LayerNode, LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
 import { GraphError } from '../errors/graph-error.ts';
-import { quantizedShapes } from '../program/pretrained.ts';
+import { quantizedMatrices } from '../program/pretrained.ts';
 import { asWeight, type Layer } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
@@ -49,12 +49,12 @@ function namesOf(tree: LayerTree, weightsOf: (owner: Owner) => readonly LayerWei
 /** Maps each weight's current `dataId` to its name and layer. */
 export function weightOrigins(tree: LayerTree): Map<object, WeightOrigin> {
   const trainable = new Set(tree.weights.filter(({ isTrainable }) => isTrainable).map(({ variable }) => variable));
-  const quantized = quantizedShapes(pretrainedParts(tree).info);
+  const quantized = quantizedMatrices(pretrainedParts(tree).info);
   const names = namesOf(tree, ({ weights }) => weights.map(({ variable }) => variable));
   return new Map(
     [...names].map(([weight, { name, owner }]) => [
       asWeight(weight).val.dataId,
-      { name, owner, trainable: trainable.has(weight), isQuantized: quantized.has(name) },
+      { name, owner, trainable: trainable.has(weight), quantized: quantized.get(name) },
     ]),
   );
 }
@@ -74,7 +74,7 @@ export function formerNames(tree: LayerTree): Map<LayerWeight, string> {
 
 /** Throws {@link GraphError} if a quantized weight is trained, or the engine cannot dequantize it. */
 export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, isCompiled: boolean): void {
-  const quantized = [...origins.values()].filter(({ isQuantized }) => isQuantized);
+  const quantized = [...origins.values()].filter((origin) => origin.quantized !== undefined);
   if (quantized.some(({ trainable }) => trainable))
     throw new GraphError('unsupported', 'quantized weights cannot be trained; add lora, or remove quantization');
   if (quantized.length > 0 && !isCompiled) {

@@ -1,6 +1,6 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
 import { type KernelAttrs, mapInputs } from '../engine/kernel-call.ts';
-import { nf4Shape } from '../engine/nf4.ts';
+import { dequantizingKernels, packedWords, type QuantizedMatrix } from '../engine/quantized-matrix.ts';
 import { bytesOf, type DType, type HostData, hostArrays, immutableData } from '../engine/tensor.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
 import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
@@ -14,8 +14,8 @@ export interface WeightOrigin {
   name: string;
   owner: number;
   trainable: boolean;
-  /** True if the weight is stored in NF4. The graph then dequantizes the weight before use. */
-  isQuantized?: boolean;
+  /** Set if the weight is stored quantized. The graph then dequantizes the weight before use. */
+  quantized?: QuantizedMatrix | undefined;
 }
 
 export interface RecordedWeight extends WeightOrigin {
@@ -153,12 +153,14 @@ export class Recording implements Recorder {
   private addWeight(origin: WeightOrigin, values: HostData, shape: readonly number[], dtype: DType): ValueId {
     const layer = this.layerOfOwner.get(origin.owner) ?? this.layerOfOwner.size + 1;
     this.layerOfOwner.set(origin.owner, layer);
-    if (origin.isQuantized) {
-      const value = this.addValue(nf4Shape(shape), dtype, layer);
+    const { quantized } = origin;
+    if (quantized !== undefined) {
+      const packedShape = [packedWords(quantized)];
+      const value = this.addValue(packedShape, dtype, layer);
       const read = this.addValue(shape, dtype, layer);
-      this.addNode('DequantizeNf4', { x: value }, { shape: [...shape] }, [read]);
-      const initial = quantizedWeight(values as Float32Array, shape);
-      this.weights.push({ ...origin, value, read, shape: nf4Shape(shape), layer, initial });
+      this.addNode(dequantizingKernels[quantized.format], { x: value }, { shape: [...shape] }, [read]);
+      const initial = quantizedWeight(values as Float32Array, quantized);
+      this.weights.push({ ...origin, value, read, shape: packedShape, layer, initial });
       return read;
     }
     const value = this.addValue(shape, 'float32', layer);

@@ -46,10 +46,15 @@ export function pretrainedParts({ members, weights: all }: LayerTree): Pretraine
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))
-    .map(({ quantized, ...mapping }): WeightMapping => {
+    .map(({ quantized, isFp8, ...mapping }): WeightMapping => {
       const isSaved = isQlora && mappings.get(mapping.name)?.role === 'saved';
       const name = referenceName(mapping.name);
-      return { ...mapping, ...(quantized && !isSaved && { quantized }), name, isReference: true };
+      return {
+        ...mapping,
+        ...(quantized && !isSaved && { quantized, ...(isFp8 && { isFp8 }) }),
+        name,
+        isReference: true,
+      };
     });
   return {
     info: { ...policy, weights: [...policy.weights, ...own] },

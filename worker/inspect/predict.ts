@@ -19,7 +19,7 @@ import { needsExample } from '../graph/loss/objective.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import { isWorthReferring } from '../models/hugging-face/base-model.ts';
-import { exportsAdapter, quantizedShapes } from '../program/pretrained.ts';
+import { exportsAdapter, quantizedMatrices } from '../program/pretrained.ts';
 import { forecast, predictScaling, predictTradeOff } from './forecast.ts';
 import {
   type DryRun,
@@ -173,11 +173,11 @@ export function predictMemory(planned: PlannedTraining) {
   const { graph, plan, optimizerCosts, machine } = planned;
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(plan);
-  const quantized = quantizedShapes(planned.model.pretrained);
+  const quantized = quantizedMatrices(planned.model.pretrained);
   return {
     parameters: parameterCount(planned.captured),
     frozenParameters: (planned.initializers.frozen ?? []).reduce(
-      (sum, { name, shape }) => sum + elementsOf(quantized.get(name) ?? shape),
+      (sum, { name, shape }) => sum + elementsOf(quantized.get(name)?.shape ?? shape),
       0,
     ),
     baseModel: describeBaseModel(planned),

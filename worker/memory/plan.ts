@@ -62,8 +62,8 @@ export interface Plan extends Schedules {
   /** Reads whether all reduced gradients are finite. Set if the XLA engine skips non-finite steps. */
   finiteCheck?: Schedule;
   /**
-   * If weights are sharded, this schedule runs once before the first step. It all-gathers the copy of the weights that
-   * the forward pass uses.
+   * Runs once before the first step. It all-gathers the copy of sharded weights that the forward pass uses, and
+   * transposes the FP8 weights that have a second copy.
    */
   prologue?: Schedule;
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */

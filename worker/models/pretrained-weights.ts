@@ -4,7 +4,7 @@ import { ProgramError } from '../errors/program-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
-import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../program/pretrained.ts';
+import { type ModelLocation, type PretrainedSource, quantizedMatrices } from '../program/pretrained.ts';
 import { matchWeights, type WeightMatch } from './files/initial-weights.ts';
 import { matchQuantized } from './files/quantized-weights.ts';
 import { readWeights } from './files/read-weights.ts';
@@ -46,7 +46,7 @@ export async function matchPretrainedWeights(
 ): Promise<WeightMatch> {
   if (pretrained?.source?.name === source)
     return { ...(await matchInitialWeights(pretrained, layout)), origin: describeOrigin(pretrained.source) };
-  const quantized = quantizedShapes(pretrained);
+  const quantized = quantizedMatrices(pretrained);
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));

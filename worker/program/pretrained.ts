@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { type Quantization, type QuantizedMatrix, quantizations } from '../engine/quantized-matrix.ts';
 import { callProgram } from '../errors/program-error.ts';
 import type { TrainingProgram } from './define.ts';
 
@@ -62,8 +63,10 @@ export interface WeightMapping {
   tiedKey?: string;
   /** Set for the weights of a frozen reference copy of the model. These weights are loaded but not exported. */
   isReference?: boolean;
-  /** For a weight that is frozen in NF4, the shape before quantization: `[inputs, outputs]`, or 3D for experts. */
+  /** For a quantized weight, the shape before quantization: `[inputs, outputs]`, or 3D for experts. */
   quantized?: readonly number[];
+  /** Whether a quantized weight is in FP8. Otherwise it is in NF4. */
+  isFp8?: true;
 }
 
 /** Returns `origin`, or infers it. The field is missing if only config.json was read. */
@@ -129,8 +132,8 @@ export interface Lineage {
   /** The main dtype of the original pretrained model. Set only if the export has a different dtype. */
   dtype?: Dtype | undefined;
   otherDtypes?: StoredDtypes['others'] | undefined;
-  /** Set in an adapter that was trained with QLoRA. */
-  quantization?: 'nf4' | undefined;
+  /** Set in an adapter that was trained on quantized weights. */
+  quantization?: Quantization | undefined;
   /** Digests that detect changes to the base model's weight files. Set if an adapter's base model is a folder. */
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
   /** No row with a lower hash has been trained on, by any stage. See worker/data/content-split.ts. */
@@ -143,7 +146,7 @@ const lineageSchema = z.object({
   base: z.object({ name: z.string(), commit: z.string().optional() }).optional().catch(undefined),
   dtype: z.enum(dtypes).optional().catch(undefined),
   otherDtypes: z.record(z.string(), z.enum(dtypes)).optional().catch(undefined),
-  quantization: z.literal('nf4').optional().catch(undefined),
+  quantization: z.enum(quantizations).optional().catch(undefined),
   baseFiles: z
     .array(z.object({ name: z.string(), sha256: z.string() }))
     .optional()
@@ -234,8 +237,12 @@ export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
 /** Maps each layer to its pretrained model. It is keyed by layer, since a program may reuse layers in a new model. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 
-export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, readonly number[]> {
-  return new Map(info?.weights.flatMap(({ name, quantized }) => (quantized ? [[name, quantized]] : [])));
+/** The quantized weights, by name. */
+export function quantizedMatrices(info: PretrainedInfo | undefined): Map<string, QuantizedMatrix> {
+  const matrices = new Map<string, QuantizedMatrix>();
+  for (const { name, quantized, isFp8 } of info?.weights ?? [])
+    if (quantized !== undefined) matrices.set(name, { format: isFp8 ? 'fp8' : 'nf4', shape: quantized });
+  return matrices;
 }
 
 const copiedFiles = [

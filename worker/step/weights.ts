@@ -235,7 +235,7 @@ export function openLedger(
     else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
     else if (kind === 'groupRank')
       ledger.hold(value, engine.upload(Int32Array.of(Math.floor(rank / resident.stride) % resident.size), [], 'int32'));
-    else if (kind === 'accumulator' || kind === 'roundingError')
+    else if (kind === 'accumulator' || kind === 'roundingError' || kind === 'transposed')
       ledger.hold(value, engine.upload(zerosOf(shape), shape, 'float32'));
     else buffers.push({ value, shape, type, region: resident.region });
   }

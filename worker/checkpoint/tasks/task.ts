@@ -10,6 +10,7 @@ import {
   widenBfloat16,
 } from '../../engine/host-kernels.ts';
 import { dequantizeNf4, quantizeNf4 } from '../../engine/nf4.ts';
+import { type QuantizedMatrix, quantize } from '../../engine/quantized-matrix.ts';
 import { dequantizeCodes, type ScaledCodes } from '../../engine/scaled-codes.ts';
 import type { Floats } from '../../engine/tensor.ts';
 import { transposeMatrix } from '../../engine/transpose.ts';
@@ -40,8 +41,8 @@ export type Task =
 export interface Conversion {
   values: Floats;
   transposes?: { rows: number; window?: number } | undefined;
-  /** If true, the values are quantized to NF4, and the packed result is written to the start of the tensor. */
-  quantizes?: boolean;
+  /** If set, the values are a part of this matrix. They are quantized, and written to the start of the tensor. */
+  quantizes?: QuantizedMatrix;
 }
 
 /** A task that adds `update` to a tensor and rounds to 16 bits. The results overwrite the start of the tensor. */
@@ -139,7 +140,7 @@ function convert({ values, transposes, quantizes }: Conversion, target: Floats):
   const typed = inTypeOf(target, values);
   if (!quantizes) return void transposeMatrix(typed, transposes!.rows, target, transposes!.window);
   const ordered = transposes ? transposeMatrix(typed, transposes.rows) : typed;
-  target.set(quantizeNf4(ordered as Float32Array));
+  target.set(quantize(quantizes, ordered as Float32Array));
 }
 
 function cast(values: Floats, target: Floats): void {

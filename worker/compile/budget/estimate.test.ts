@@ -12,7 +12,15 @@ const machine = machineOf(
 
 function candidate(changes: Partial<Candidate> = {}, sharding: Strategy['sharding'] = 'None'): Candidate {
   return {
-    strategy: { sharding, recomputation: 0, forwardSegments: 1, lossChunks: 1, microBatches: 1, regathered: 0 },
+    strategy: {
+      sharding,
+      recomputation: 0,
+      forwardSegments: 1,
+      lossChunks: 1,
+      microBatches: 1,
+      regathered: 0,
+      transposedCopies: 0,
+    },
     deviceBytes: 100,
     residentBytes: 0,
     hostBytes: 100,

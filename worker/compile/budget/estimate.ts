@@ -98,11 +98,12 @@ function differ(a: number, b: number, factor: number): boolean {
 }
 
 export function describeCandidate({ strategy, recomputedFraction }: Candidate): string {
-  const { forwardSegments, lossChunks, microBatches, sharding, regathered } = strategy;
+  const { forwardSegments, lossChunks, microBatches, sharding, regathered, transposedCopies } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);
   return [
     ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
     ...(regathered > 0 ? [`gather ${100 * regathered} % of the weights again`] : []),
+    ...(transposedCopies > 0 ? [`two FP8 copies of ${Math.round(100 * transposedCopies)} % of the layers`] : []),
     percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),

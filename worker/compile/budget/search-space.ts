@@ -9,6 +9,7 @@ import type { StepOptions } from '../plan-step.ts';
 import type { PlanTarget } from '../plan-target.ts';
 import { workingShards } from '../planned-sharding.ts';
 import { maxRecomputationLevel } from '../recomputation/select.ts';
+import { isFp8Projection } from '../rewrites/fp8-matmuls.ts';
 import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
@@ -37,6 +38,8 @@ const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
 /** The search skips a micro-batch size if its padding would add more than this fraction to a rank's batch. */
 const maxPaddingShare = 0.15;
+/** The shares of the layers that may keep a second copy of their FP8 weights, starting with the fastest. */
+const eighths = [8, 7, 6, 5, 4, 3, 2, 1, 0].map((count) => count / 8);
 
 /** Throws ConfigurationError if the requested sharding cannot work. */
 export function checkSharding({ sharding = 'Auto' }: SearchOptions, { compiler }: PlanTarget): void {
@@ -65,6 +68,7 @@ export function shardingOptions(
   const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
   const segments = defaultForwardSegments(graph, target.compiler?.settings.device ?? 'cpu', hasPeers);
   const shardings = hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const];
+  const gainsFromCopies = options.multipliesFp8 && !options.onlyEvaluates && graph.nodes.some(isFp8Projection);
   return shardings.map((sharding) => {
     const shards = sharding === 'None' ? 1 : ranks!.worldSize;
     const copyShards = workingShards(sharding, ranks);
@@ -77,6 +81,8 @@ export function shardingOptions(
         lossChunks: unlessFixed(options.lossChunks, doubling(1, maxLossChunks)),
         microBatches,
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
+        // A job that shards its frozen weights is short of memory, and gathers only one copy of them.
+        transposedCopies: copyShards > 1 ? [0] : unlessFixed(options.transposedCopies, gainsFromCopies ? eighths : [0]),
       },
       // A lower bound, which counts two bytes for each frozen parameter.
       stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,

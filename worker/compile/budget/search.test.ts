@@ -15,6 +15,7 @@ const space = {
   microBatches: [1],
   sharding: ['Full'],
   regathered: [0, 1],
+  transposedCopies: [0],
 } as const;
 const bytesOf = ({ recomputation, lossChunks, regathered }: Strategy) =>
   1000 - 160 * recomputation + 400 / lossChunks + (regathered ? 100 : 200);

@@ -5,7 +5,7 @@ import type { Strategy } from './strategy.ts';
 /**
  * The values to try for each field of a `Strategy`. Each list starts with its fastest value, and larger values usually
  * save memory. For `forwardSegments`, a smaller value can save memory too, since each segment boundary stores
- * activations.
+ * activations. For `transposedCopies`, only a smaller value does.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
@@ -97,7 +97,8 @@ export class StrategySearch {
   async #moves(current: Candidate): Promise<Candidate[]> {
     const moves: (Candidate | undefined)[] = [];
     for (const dimension of this.#dimensions) {
-      moves.push(await this.#move(current, dimension, this.#valuesFrom(current.strategy, dimension, 1)));
+      const direction = dimension === 'transposedCopies' ? -1 : 1;
+      moves.push(await this.#move(current, dimension, this.#valuesFrom(current.strategy, dimension, direction)));
     }
     const [fewerSegments = Infinity] = this.#valuesFrom(current.strategy, 'forwardSegments', -1);
     if (current.strategy.recomputation > 0 && fewerSegments < this.#space.forwardSegments[0]!)
@@ -107,7 +108,7 @@ export class StrategySearch {
 
   async #move(current: Candidate, dimension: Dimension, values: readonly number[]): Promise<Candidate | undefined> {
     const { strategy, deviceBytes } = current;
-    let triesLeft = dimension === 'recomputation' ? Infinity : lookahead;
+    let triesLeft = dimension === 'recomputation' || dimension === 'transposedCopies' ? Infinity : lookahead;
     for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
       // A model may refuse a number of micro-batches because of its padding, and still accept a larger number.

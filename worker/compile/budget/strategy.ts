@@ -15,4 +15,9 @@ export interface Strategy {
   sharding: ShardingKind;
   /** The fraction of segments that free their weights after the forward pass, like FSDP's `reshard_after_forward`. */
   regathered: number;
+  /**
+   * The fraction of segments that keep a second, transposed copy of their FP8 weights. The others transpose them in
+   * every backward pass. 0 without FP8.
+   */
+  transposedCopies: number;
 }

@@ -11,7 +11,7 @@ export interface KernelWork {
   /** The bytes that the kernel reads and writes. */
   bytes: number;
   /** `fused` means that the kernel is fused into another kernel, and so has no launch overhead. */
-  kind: 'attention' | 'fused' | 'other';
+  kind: 'attention' | 'fp8' | 'fused' | 'other';
 }
 
 export interface Costs {
@@ -28,6 +28,8 @@ export interface Costs {
 const gpuMacsPerByte = { float32: 7, tf32: 45, bfloat16: 90 };
 /** Fused attention reaches about half the throughput of a matmul. */
 const attentionSlowdown = 2;
+/** On an H200, XLA takes as long to transpose a byte as to move this many. */
+const transposeTraffic = 14;
 
 export function eagerCosts(graph: Graph): Costs {
   const bytesOf = (id: ValueId) => (graph.values[id] as Value).bytes;
@@ -56,11 +58,13 @@ export function compiledCosts(
   );
   const trafficOf = (node: Node) => {
     if (isView(graph, node) || node.kernel === 'SplitV') return 0;
+    if (node.kernel === 'TransposeFp8') return transposeTraffic * total(node.outputs);
     if (!isFusible(node) || node.role === 'weightGradient') return total(inputsOf(node)) + total(node.outputs);
     return total(node.outputs) * (factors.has(node.outputs[0] as ValueId) ? 2 : 1 / 32);
   };
   const kindOf = (node: Node): KernelWork['kind'] => {
     if (isFusible(node)) return 'fused';
+    if (node.kernel === 'Fp8MatMul') return 'fp8';
     return node.kernel.startsWith('Attention') ? 'attention' : 'other';
   };
   const work = graph.nodes.map((node): KernelWork => {

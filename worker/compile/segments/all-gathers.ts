@@ -1,4 +1,5 @@
 import type { ElementType } from '../../engine/computation.ts';
+import { isDequantizing } from '../../engine/quantized-matrix.ts';
 import { type Graph, inputsOf, type ValueId } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import { isMatrix } from './mixed-precision.ts';
@@ -61,11 +62,11 @@ export interface AllGather {
 
 /**
  * Returns the names of the weights that can be sharded, which are the trainable matrices and convolution filters. If
- * `withFrozen` is set, frozen matrices are included too, even if they are quantized to NF4. Vectors are left out
+ * `withFrozen` is set, frozen matrices are included too, even if they are quantized. Vectors are left out
  * because they are too small. A weight with a constraint is left out because the constraint needs the whole tensor.
  */
 export function shardableWeights({ variables, constants, values, nodes }: Graph, withFrozen: boolean): Set<string> {
-  const packed = new Set(nodes.filter(({ kernel }) => kernel === 'DequantizeNf4').flatMap(inputsOf));
+  const packed = new Set(nodes.filter(isDequantizing).flatMap(inputsOf));
   const trained = variables.filter(({ kind, constraint }) => kind === 'trained' && constraint === undefined);
   const frozen = constants.flatMap(({ value, weight }) => (weight && withFrozen ? [{ value, name: weight }] : []));
   const large = [...trained, ...frozen].filter(({ value }) => isMatrix(values[value]!) || packed.has(value));

@@ -5,8 +5,10 @@ import {
   cudnnWorkspaceBytes,
 } from '../../engine/attention-choice.ts';
 import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
+import { hasFp8Units } from '../../engine/fp8.ts';
 import { blockedWork, type GroupedMatMul, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
+import { elementsOf } from '../../engine/tensor.ts';
 import { inputsOf } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
@@ -90,6 +92,17 @@ export function estimateSegmentBytes(
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };
+  /** Counts the codes of both operands, and the product before it is scaled. Without FP8 units, the codes are wide. */
+  const allocateCodes = ({ inputs, attrs, outputs }: Call, stage: number) => {
+    const product = typeOf(outputs[0]!);
+    const bytesPerCode = hasFp8Units(gpu?.computeCapability ?? 0) ? 1 : elementBytes[product.type];
+    allocate(tensorBytes(product) + bytesPerCode * elementsOf(typeOf(inputs['a'] as number).shape), stage);
+    if (inputs['transposed'] !== undefined) return;
+    // The copy of the weight's codes depends on no other kernel, so XLA may make it at the very start.
+    const bytes = bytesPerCode * elementsOf(attrs['shape'] as number[]);
+    copyOperand(stateOf(inputs['b'] as number), bytes, 0);
+    copyOperand(stateOf(inputs['b'] as number), bytes, stage);
+  };
   /** Counts the padded copy that XLA makes of a weight whose shape does not suit tensor cores, such as [50257, 768]. */
   const padParameter = (id: number, stage: number) => {
     const { type, shape } = typeOf(id);
@@ -118,7 +131,7 @@ export function estimateSegmentBytes(
     } else {
       for (const id of inputs) {
         if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
-        if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
+        if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16' && call.kernel !== 'Fp8MatMul');
         // Store the input of a quantization, because the kernel reads it twice: to compute the scales, then to round.
         if (call.kernel === 'QuantizeBlocks') store(id, stage);
         read(id, stage);
@@ -126,6 +139,7 @@ export function estimateSegmentBytes(
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
       if (isAttention(call))
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
+      if (call.kernel === 'Fp8MatMul') allocateCodes(call, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
       // A scatter adds to a buffer of zeros. That buffer has no inputs, so XLA may allocate it at the very start.

@@ -1,5 +1,6 @@
 import { type ElementType, elementTypes } from '../../engine/computation.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
+import { isDequantizing } from '../../engine/quantized-matrix.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { batchFeeds, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction } from '../../graph/kernel-kinds.ts';
@@ -24,7 +25,7 @@ const activationOutputs: Readonly<Record<string, number>> = {
  * - The model's matmuls and convolutions produce bf16, and activations computed from bf16 stay bf16. Unlike in
  *   PyTorch's autocast, the residual stream is bf16 too.
  * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. The `gathered`
- *   copies of sharded matrices are also bf16. Packed NF4 weights keep the type f32, which preserves their bits.
+ *   copies of sharded matrices are also bf16. Quantized weights keep the type f32, which preserves their bits.
  * - A matmul with the attribute `isFloat32` has f32 weights and results. MoE routers use this attribute, and so do
  *   the attention scores of decoding.
  * - An Add with that attribute has an f32 result. Recurrent layers use it for their states and time steps.
@@ -62,7 +63,7 @@ export function assignElementTypes(
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {
     if (node.attrs['isFloat32']) return false;
-    if (isModelContraction(node) || node.kernel === 'DequantizeNf4') return true;
+    if (isModelContraction(node) || isDequantizing(node)) return true;
     const inputs = inputsOf(node);
     const largest = inputs.reduce((size, id) => Math.max(size, sizeOf(id)), 0);
     if (!inputs.some((id) => types[id] === 'bf16' && sizeOf(id) === largest)) return false;

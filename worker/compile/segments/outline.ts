@@ -12,6 +12,7 @@ import {
 import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { chunkBarriers } from '../rewrites/chunk-loss.ts';
+import { fp8MatMuls } from '../rewrites/fp8-matmuls.ts';
 import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
@@ -29,6 +30,11 @@ export interface OutlineOptions {
   /** The level of activation checkpointing. See {@link selectRecomputed}. */
   recomputation?: number | undefined;
   shardedWeights?: ReadonlySet<string> | undefined;
+  /**
+   * Set if the backward pass reads transposed copies of the FP8 weights. This fraction of the segments keeps its copies
+   * in memory, and the others make them in every pass.
+   */
+  transposedCopies?: number | undefined;
 }
 
 const analyses = new WeakMap<Graph, Map<string, unknown>>();
@@ -41,8 +47,9 @@ function once<T>(graph: Graph, key: string, analyse: () => T): T {
   return known.get(key) as T;
 }
 
-function rewrite(captured: Graph): Graph {
-  return once(captured, 'rewrite', () => shapeEmbeddings(splitBatchNorm(batchMatMuls(fuseReluLimit(captured)))));
+function rewrite(captured: Graph, transposesFp8 = false): Graph {
+  const withFp8 = once(captured, `fp8 ${transposesFp8}`, () => fp8MatMuls(captured, transposesFp8));
+  return once(withFp8, 'rewrite', () => shapeEmbeddings(splitBatchNorm(batchMatMuls(fuseReluLimit(withFp8)))));
 }
 
 /** @param hasPeers whether the job has other ranks, so that communication can overlap with computation */
@@ -51,6 +58,12 @@ export function defaultForwardSegments(captured: Graph, device: EngineSettings['
   const { repeats } = captured;
   if (repeats === undefined) return segmentCount(rewrite(captured), slowdown);
   return Math.max(segmentCount(captured, slowdown), repeatedSegmentCount(captured, repeats, device));
+}
+
+function keptTransposesOf({ nodes }: Graph, { segmentOf }: Partition, share: number): Node[][] {
+  const transposes = nodes.filter(({ kernel }) => kernel === 'TransposeFp8');
+  const bySegment = [...Map.groupBy(transposes, ({ id }) => segmentOf[id]).values()];
+  return bySegment.slice(0, Math.round(share * bySegment.length));
 }
 
 /** Bytes of memory traffic per byte written. For example, AdamW reads 20 bytes and writes 12 bytes per parameter. */
@@ -64,6 +77,8 @@ export class Outliner {
   /** Maps the name of each sharded weight in the graph to the id of its full, unsharded tensor. */
   readonly sharded: ReadonlyMap<string, ValueId>;
   readonly recomputation: RecomputedWork;
+  /** The TransposeFp8 nodes that run only once, and whose results stay in memory. They are grouped by segment. */
+  readonly keptTransposes: readonly (readonly Node[])[];
   /** The work that each segment's kernels do, indexed by the id of the segment's node. */
   readonly work: KernelWork[][] = [];
   readonly #segmentWork: readonly KernelWork[][];
@@ -75,7 +90,7 @@ export class Outliner {
 
   constructor(captured: Graph, options: OutlineOptions) {
     const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
-    const graph = rewrite(captured);
+    const graph = rewrite(captured, options.transposedCopies !== undefined);
     this.source = graph;
     const parts = once(graph, `partition ${forwardSegments}`, () => partition(graph, forwardSegments));
     this.middle = parts.middle;
@@ -92,10 +107,16 @@ export class Outliner {
       selectRecomputed({ graph, partition: parts, costs, inlined, pinned: comparedValues(graph) }, recomputation),
     );
     this.#recomputed = inlined.union(selected);
-    this.step = new StepValues(graph, types, this.#recomputed);
+    this.keptTransposes = keptTransposesOf(graph, parts, options.transposedCopies ?? 0);
+    const kept = new Set(this.keptTransposes.flat());
+    // No segment computes a kept copy, so each one that reads it gets it as a parameter.
+    this.step = new StepValues(graph, types, this.#recomputed.difference(kept));
     const forward = graph.nodes.filter(({ role }) => role === 'forward');
     this.recomputation = { forward: forward.map(costs.workOf), recomputed: [...selected].map(costs.workOf) };
-    const computed = Map.groupBy(graph.nodes, ({ id }) => parts.segmentOf[id]!);
+    const computed = Map.groupBy(
+      graph.nodes.filter((node) => !kept.has(node)),
+      ({ id }) => parts.segmentOf[id]!,
+    );
     const repeated = Map.groupBy(selected, ({ id }) => 2 * parts.middle - parts.segmentOf[id]!);
     this.#segmentWork = Array.from({ length: 2 * parts.middle + 1 }, (_, at) =>
       [...(computed.get(at) ?? []), ...(repeated.get(at) ?? [])].map(costs.workOf),

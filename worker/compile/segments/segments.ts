@@ -4,6 +4,7 @@ import type { Action } from '../../memory/event.ts';
 import type { StepVariants } from '../../memory/plan.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { firstUse, repeatGathers, scheduleGathers, type WeightGathers } from './all-gathers.ts';
+import { keepTransposedCopies } from './fp8-copies.ts';
 import {
   type GradientBuffer,
   type GradientBufferOptions,
@@ -110,7 +111,14 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   const accumulates = sharding?.hasMicroBatches || source.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? stepActions(parts, true) : undefined;
   const finiteCheck = skipsNonFinite ? checkFinite(outliner, exchange) : undefined;
-  const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...exchange.residents];
+  const copies = keepTransposedCopies(outliner);
+  const prologue = [...(sharded?.prologue ?? []), ...copies.prologue];
+  const residents: Resident[] = [
+    { kind: 'loss', value: loss },
+    ...updates.residents,
+    ...exchange.residents,
+    ...copies.residents,
+  ];
   const graph = { ...outliner.graph(), loss, residents };
   return {
     graph: sharded?.withShards(graph) ?? graph,
@@ -118,7 +126,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     actions,
     accumulating,
     finiteCheck,
-    prologue: sharded?.prologue,
+    prologue: sharded || prologue.length > 0 ? prologue : undefined,
     recomputation: outliner.recomputation,
     work: outliner.work,
     gathers: sharded?.weightGathers(options.forwardSegments),

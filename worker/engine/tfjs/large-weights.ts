@@ -2,8 +2,8 @@ import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
 import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
-import { isStack, quantizeNf4 } from '../nf4.ts';
 import { override } from '../override.ts';
+import { isStack, type QuantizedMatrix, quantize } from '../quantized-matrix.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import { transposeMatrix } from '../transpose.ts';
@@ -23,18 +23,19 @@ export function initializationOf(data: Float32Array): Initialization {
 }
 
 /**
- * Returns a placeholder for a weight matrix that is quantized to NF4. NF4 stores the matrix transposed. Random weights
- * are sampled directly in the transposed layout, so that each rank can sample only its own shard. Skipping the
- * transpose is valid because the elements are i.i.d.
+ * Returns a placeholder for a weight matrix that is quantized, and thus stored transposed. Random weights are sampled
+ * directly in the transposed layout, so that each rank can sample only its own shard. Skipping the transpose is
+ * valid because the elements are i.i.d.
  */
-export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
+export function quantizedWeight(data: Float32Array, quantized: QuantizedMatrix): Float32Array {
+  const { shape } = quantized;
   const placeholder = new Float32Array();
   const matrix = initializationOf(data);
   placeholders.set(
     placeholder,
     typeof matrix === 'function'
-      ? () => quantizeNf4(isStack(shape) ? matrix() : transposeMatrix(matrix(), shape[0]!))
-      : { nf4: matrix, elements: elementsOf(shape) },
+      ? () => quantize(quantized, isStack(shape) ? matrix() : transposeMatrix(matrix(), shape[0]!))
+      : { quantized, values: matrix },
   );
   return placeholder;
 }

@@ -97,5 +97,7 @@ function targetConfig(gpu: GpuModel): string {
     block_dim_limit_z: 65_535,
   };
   const fields = Object.entries(device).map((field) => field.join(': '));
-  return `gpu_device_info { ${fields.join(' ')} } platform_name: "CUDA" dnn_version_info { major: 9 minor: 19 }`;
+  // Without the version of CUDA, XLA would not call cuBLASLt for FP8.
+  const versions = 'runtime_version { major: 13 } dnn_version_info { major: 9 minor: 19 }';
+  return `gpu_device_info { ${fields.join(' ')} } platform_name: "CUDA" ${versions}`;
 }

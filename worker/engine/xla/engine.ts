@@ -33,6 +33,7 @@ import { isView, singleKernel } from './single-kernel.ts';
 const dtypes: Readonly<Record<ElementType, DType>> = {
   f32: 'float32',
   bf16: 'float32',
+  f8E4M3FN: 'float32',
   ui8: 'float32',
   i32: 'int32',
   ui32: 'int32',
@@ -41,6 +42,7 @@ const dtypes: Readonly<Record<ElementType, DType>> = {
 const hostArrays = {
   f32: Float32Array,
   bf16: Uint16Array,
+  f8E4M3FN: Uint8Array,
   ui8: Uint8Array,
   i32: Int32Array,
   ui32: Int32Array,

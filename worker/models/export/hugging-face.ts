@@ -19,6 +19,7 @@ import {
   type Origin,
   originOf,
   type PretrainedInfo,
+  quantizedMatrices,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { listNames } from '../files/initial-weights.ts';
@@ -201,7 +202,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   }
   const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + entry.name }));
   const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
-  const quantization = weights.some(({ quantized }) => quantized !== undefined) ? 'nf4' : undefined;
+  const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
   const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
   return [
     // The adapter is a single file, because PEFT cannot read shards.
@@ -377,7 +378,7 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
 async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: ModelTensor, entryCount: number) {
   const [experts = 1, ...matrix] = tensor.shape;
   if (layout === 'transposedStack') return transposedStack(tensor);
-  // NF4 stores the output axis first, but GPT-2's Conv1D has the input axis first.
+  // Quantized weights have the output axis first, but GPT-2's Conv1D has the input axis first.
   const hasPyTorchOrder = layout === 'transposed' || quantized === undefined;
   if (hasPyTorchOrder && 'chunks' in tensor && tensor.inPyTorchOrder) return await tensor.inPyTorchOrder();
   if (layout === 'interleaved') return transposed({ ...tensor, shape: [experts, elementsOf(matrix)] });

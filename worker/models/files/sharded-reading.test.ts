@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import { distribute, type Peers } from '../../checkpoint/pieces.ts';
 import { heldElements } from '../../checkpoint/shards.ts';
 import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.ts';
-import { nf4Shape, quantizeNf4 } from '../../engine/nf4.ts';
+import { packedWords, type Quantization, quantizations, quantize } from '../../engine/quantized-matrix.ts';
 import { tf } from '../../engine/tf.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { matchBaseWeights } from '../hugging-face/load-weights.ts';
@@ -150,19 +150,36 @@ describe('the ranks that share initial weights', () => {
     await fc.assert(property);
   });
 
-  /** Loads one stored matrix as floats and in NF4, and compares the shards with those of the whole matrix. */
-  async function assertQuantized(outputs: number, inputs: number, isTransposed: boolean, count: number, most?: number) {
+  /** Loads one stored matrix as floats and quantized, and compares the shards with those of the whole matrix. */
+  async function assertQuantized(
+    format: Quantization,
+    outputs: number,
+    inputs: number,
+    isTransposed: boolean,
+    count: number,
+    most?: number,
+  ) {
     const shape = [inputs, outputs];
     const rows = new Float32Array(outputs * inputs).map((_, at) => ((at * 7919) % 1009) - 500);
     const matrix = new Float32Array(rows.length).map(
       (_, at) => rows[(at % outputs) * inputs + Math.floor(at / outputs)]!,
     );
     const stored = isTransposed ? { data: rows, transposed: { outputs, inputs } } : { data: matrix };
-    const sources = [0, 1].map((at) => ({ ...stored, name: String(at), shape, storedAs: '', isQuantized: at === 1 }));
+    const sources = [0, 1].map((at) => ({
+      ...stored,
+      name: String(at),
+      shape,
+      storedAs: '',
+      quantizedAs: at === 1 ? { format, shape } : undefined,
+    }));
     const shards = Array.from({ length: count }, (_, index) => ({ index, count }));
     const states = shards.map((shard) =>
       allocateState({
-        tensors: [shape, nf4Shape(shape)].map((each, at) => ({ name: String(at), shape: each, shard })),
+        tensors: [shape, [packedWords({ format, shape })]].map((each, at) => ({
+          name: String(at),
+          shape: each,
+          shard,
+        })),
       }),
     );
     const peersOf = connect(states);
@@ -175,21 +192,29 @@ describe('the ranks that share initial weights', () => {
     }
     const bytesOf = ({ buffer, byteOffset, byteLength }: Float32Array) =>
       new Uint8Array(buffer, byteOffset, byteLength);
-    for (const [at, expected] of [matrix, quantizeNf4(rows)].entries())
+    for (const [at, expected] of [matrix, quantize({ format, shape }, rows)].entries())
       assert.ok(Buffer.concat(states.map(({ tensors }) => bytesOf(tensors[at]!.data))).equals(bytesOf(expected)));
     return progress;
   }
 
   it('quantize a matrix in parts to the words of the whole, in either layout', async () => {
     const [length, count] = [fc.integer({ min: 1, max: 200 }), fc.integer({ min: 1, max: 5 })];
-    const property = fc.asyncProperty(length, length, fc.boolean(), count, length, async (...all) => {
-      await assertQuantized(...all);
-    });
-    await fc.assert(property, { numRuns: 40 });
+    const property = fc.asyncProperty(
+      fc.constantFrom(...quantizations),
+      length,
+      length,
+      fc.boolean(),
+      count,
+      length,
+      async (...all) => {
+        await assertQuantized(...all);
+      },
+    );
+    await fc.assert(property, { numRuns: 80 });
   });
 
   it('convert a large matrix on the thread pool, and report each read @integration', async () => {
-    assert.deepEqual(await assertQuantized(4100, 1030, true, 1), [0.5, 1]);
-    assert.deepEqual(await assertQuantized(4100, 1030, false, 3), [1]);
+    assert.deepEqual(await assertQuantized('nf4', 4100, 1030, true, 1), [0.5, 1]);
+    assert.deepEqual(await assertQuantized('nf4', 4100, 1030, false, 3), [1]);
   }).timeout(60_000);
 });

@@ -2,7 +2,7 @@ import { distribute, type Peers, type Piece, pieceOf, type RankRange } from '../
 import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
 import { chunkBytes, floatsIn } from '../../checkpoint/state-buffer.ts';
 import { drainConcurrently, maxThreads, poolFor, type RunTask } from '../../checkpoint/tasks/pool.ts';
-import { isStack, nf4BlockSize, nf4Runs } from '../../engine/nf4.ts';
+import { blockSizeOf, isStack, packedRuns, packedWords } from '../../engine/quantized-matrix.ts';
 import { elementsOf, type Floats } from '../../engine/tensor.ts';
 import type { HostTensor, Shard } from '../../graph/saved-model.ts';
 import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor.ts';
@@ -16,8 +16,8 @@ import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor
  */
 
 /**
- * A range of a stored tensor that is fetched in one read. A range never ends inside an NF4 block, or inside a row that
- * will be transposed.
+ * A range of a stored tensor that is fetched in one read. A range never ends inside a block that will be quantized, or
+ * inside a row that will be transposed.
  */
 export interface Read extends ElementRange {
   /** The model weights that are initialized from this range. Several weights can share one stored tensor. */
@@ -39,28 +39,39 @@ export function planReads(sources: readonly SourceTensor[], shard: Shard, maxEle
   });
 }
 
-const hasNf4Order = ({ transposed, shape }: SourceTensor) => transposed !== undefined || isStack(shape);
+const hasPyTorchOrder = ({ transposed, shape }: SourceTensor) => transposed !== undefined || isStack(shape);
 
 function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly ElementRange[] {
   const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
   const elements = elementsOf(shape);
   if (elements === 0) return [];
-  // NF4 quantizes blocks along the rows of PyTorch's layout. If a matrix is stored the other way round, each block is
+  // Blocks are quantized along the rows of PyTorch's layout. If a matrix is stored the other way round, each block is
   // scattered over the file, so read the whole matrix at once.
-  const quantized = group.filter(({ isQuantized }) => isQuantized);
-  if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
+  const quantized = group.filter(({ quantizedAs }) => quantizedAs !== undefined);
+  if (!quantized.every(hasPyTorchOrder)) return [{ first: 0, end: elements }];
   if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
     // The tensor is stored in blocks. Put several blocks in one read, so that they are fetched concurrently.
     const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
     return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
   }
   const row = transposed === undefined ? 1 : elements / transposed.outputs;
-  const unit = quantized.length > 0 ? nf4BlockSize * row : row;
+  const unit = quantized.reduce((size, { quantizedAs }) => leastCommonMultiple(size, blockSizeOf(quantizedAs!)), row);
   const length = unit * Math.max(1, Math.floor(maxElements / unit));
   return Array.from({ length: Math.ceil(elements / length) }, (_, at) => ({
     first: at * length,
     end: Math.min(elements, (at + 1) * length),
   }));
+}
+
+function leastCommonMultiple(a: number, b: number): number {
+  const greatestCommonDivisor = (x: number, y: number): number => (y === 0 ? x : greatestCommonDivisor(y, x % y));
+  return (a * b) / greatestCommonDivisor(a, b);
+}
+
+/** The number of elements that a read's buffers need. A tiny matrix can grow when it is quantized. */
+function bufferLengthOf({ sources, first, end }: Read): number {
+  const packed = sources.map(({ quantizedAs }) => (quantizedAs ? packedWords(quantizedAs, end - first) : 0));
+  return Math.max(end - first, ...packed);
 }
 
 /** The limit on the total buffer size of concurrent reads. A single read may exceed the limit. */
@@ -90,7 +101,7 @@ export async function loadReads(
   const { totalBytes = ownBytes, buffers = [] } = series ?? {};
   const { run, threads } = poolFor(totalBytes);
   const place = (piece: Piece, target: HostTensor) => run({ kind: 'place', piece }, target);
-  const bufferBytes = 4 * reads.reduce((most, { first, end }) => Math.max(most, end - first), nf4BlockSize);
+  const bufferBytes = 4 * reads.reduce((most, read) => Math.max(most, bufferLengthOf(read)), 1);
   const count = Math.min(threads, Math.max(1, Math.floor(maxBufferBytes / (2 * bufferBytes))));
   for (let at = 0; at < 2 * count; at++)
     if ((buffers[at]?.byteLength ?? 0) < bufferBytes) buffers[at] = new SharedArrayBuffer(bufferBytes);
@@ -107,8 +118,8 @@ export async function loadReads(
       await (values instanceof Uint16Array ? readBfloat16!(values, first) : readTensor(sources[0]!, values, first));
       for (const source of sources) {
         const target = byName.get(source.name)!;
-        const isNarrow = isBfloat16(target) || (values instanceof Uint16Array && !source.isQuantized);
-        const output = floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isNarrow);
+        const isNarrow = isBfloat16(target) || (values instanceof Uint16Array && !source.quantizedAs);
+        const output = floatsIn(converted, 0, bufferLengthOf(read), isNarrow);
         const pieces = await convert(source, values, first, output, run);
         for (const piece of pieces)
           await distribute({ ...piece, ranks }, target, peers, values === placed ? noop : place);
@@ -129,7 +140,7 @@ const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
  */
 function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
-  if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
+  if (source.transposed || source.quantizedAs || first < held.first || end > held.end) return undefined;
   return target.data.subarray(first - held.first, end - held.first);
 }
 
@@ -141,12 +152,12 @@ async function convert(
   data: Floats,
   run: RunTask,
 ): Promise<Piece[]> {
-  const { name, shape, transposed, isQuantized } = source;
+  const { name, shape, transposed, quantizedAs } = source;
   const output = { name, shape: [data.length], data };
-  if (isQuantized) {
-    const transposes = hasNf4Order(source) ? undefined : { rows: shape[0]! };
-    await run({ kind: 'convert', values, transposes, quantizes: true }, output);
-    const runs = nf4Runs(elementsOf(shape), first, first + values.length);
+  if (quantizedAs) {
+    const transposes = hasPyTorchOrder(source) ? undefined : { rows: shape[0]! };
+    await run({ kind: 'convert', values, transposes, quantizes: quantizedAs }, output);
+    const runs = packedRuns(quantizedAs, first, first + values.length);
     return runs.map(({ from, to, length }) => pieceOf(name, data.subarray(from, from + length), { first: to }));
   }
   const result = data.subarray(0, values.length);

@@ -1,4 +1,5 @@
 import type { ElementRange } from '../../checkpoint/shards.ts';
+import type { QuantizedMatrix } from '../../engine/quantized-matrix.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 
@@ -32,6 +33,8 @@ export interface StreamedTensor extends TensorSpec {
   sha256?: string;
   /** If the tensor is converted from PyTorch's axis order, returns the original tensor, which is faster to read. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
+  /** If the tensor is quantized while it is read from the base model, the matrix that the base model has. */
+  unquantized?: StreamedTensor;
   /**
    * Set if reading the tensor may trigger a download of the base model. Rank 0 then reads the tensor on behalf of all
    * ranks, so that the model is downloaded only once.
@@ -58,8 +61,8 @@ export type ModelTensor = StateTensor | StreamedTensor;
 export type SourceTensor = ModelTensor & {
   /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
   transposed?: { outputs: number; inputs: number };
-  /** Whether the training state stores this matrix quantized to NF4. */
-  isQuantized?: boolean;
+  /** Set if the training state stores this matrix quantized. */
+  quantizedAs?: QuantizedMatrix | undefined;
   /** Tensors with the same `storedAs`, such as tied weights, have the same stored values and are read only once. */
   storedAs?: string;
   addend?: ModelTensor | undefined;

@@ -19,7 +19,7 @@ import { StorageError } from '../../io/storage/storage-error.ts';
 import { type ModelLocation, originOf, type PretrainedInfo } from '../../program/pretrained.ts';
 import type { OpenBase } from '../files/read-model.ts';
 import { parseSafetensors } from '../files/read-weights.ts';
-import { type FileTensor, type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
+import { type FileTensor, type SourceTensor, type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
 import { converted } from '../files/weight-edits.ts';
 import { modelError } from './config.ts';
 import { matchBaseWeights } from './load-weights.ts';
@@ -134,15 +134,20 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
     const sha256 = createHash('sha256')
       .update(JSON.stringify(files ?? []))
       .digest('hex');
-    const tensors = referenced.map((spec): StreamedTensor => {
+    const tensorOf = (spec: TensorSpec, source: () => Promise<SourceTensor>, isQuantized: boolean): StreamedTensor => {
       async function* storedChunks(range?: ElementRange) {
-        yield* valuesOf(await sourceOf(spec), range);
+        yield* valuesOf(await source(), range);
       }
-      const { layout, quantized } = mappings.get(spec.name) ?? {};
-      const original = quantized === undefined && { inPyTorchOrder: () => sourceOf(spec) };
-      const common = { ...spec, ...original, sha256, isOfBaseModel: true as const };
-      if (layout !== 'transposed' && quantized === undefined) return { ...common, chunks: storedChunks };
-      return { ...common, ...converted(spec, () => sourceOf(spec)), ranges: () => [rangeOf(spec)] };
+      const common = { ...spec, ...(!isQuantized && { inPyTorchOrder: source }), sha256, isOfBaseModel: true as const };
+      if (mappings.get(spec.name)?.layout !== 'transposed' && !isQuantized) return { ...common, chunks: storedChunks };
+      return { ...common, ...converted(spec, source), ranges: () => [rangeOf(spec)] };
+    };
+    const tensors = referenced.map((spec): StreamedTensor => {
+      const shape = mappings.get(spec.name)?.quantized;
+      const tensor = tensorOf(spec, () => sourceOf(spec), shape !== undefined);
+      if (shape === undefined) return tensor;
+      const floats = async () => ({ ...(await sourceOf(spec)), quantizedAs: undefined });
+      return { ...tensor, unquantized: tensorOf({ name: spec.name, shape }, floats, false) };
     });
     return { location: place, tensors, open };
   };

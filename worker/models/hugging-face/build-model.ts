@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { type Quantization, quantizations } from '../../engine/quantized-matrix.ts';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
 import { optionProblems } from '../../program/options.ts';
 import {
@@ -43,10 +44,11 @@ export interface BuildOptions {
    */
   lora?: LoraConfig | undefined;
   /**
-   * Stores the frozen linear layers in 4-bit NormalFloat, as in QLoRA. The output head is not quantized. Needs the XLA
-   * engine. Default: none, unless `lora` continues an adapter that was trained with quantization.
+   * Stores the frozen linear layers in FP8, or in 4-bit NormalFloat as in QLoRA. `fp8` also rounds their inputs and
+   * gradients, so that a GPU can multiply in FP8. The output head is not quantized. Needs the XLA engine. Default:
+   * none, unless `lora` continues an adapter that was trained with quantization.
    */
-  quantization?: 'nf4' | undefined;
+  quantization?: 'fp8' | 'nf4' | undefined;
   /** Dropout rate of the attention weights. Fused attention needs 0. Default: the rate in config.json. */
   attentionDropout?: number;
   /**
@@ -62,7 +64,7 @@ const buildOptions = z.strictObject({
   maxDocuments: size.optional(),
   labels: z.array(z.string()).min(1).optional(),
   lora: loraConfig.optional(),
-  quantization: z.literal('nf4').optional(),
+  quantization: z.enum(quantizations).optional(),
   attentionDropout: probability.optional(),
   routerAuxLossCoef: z.number().min(0).optional(),
 });
@@ -164,21 +166,22 @@ export function buildModel(
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
   const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
-  const isQloraAdapter = adapter !== undefined && lineageOf(config.json).quantization !== undefined;
-  const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
+  const ofAdapter = adapter && lineageOf(config.json).quantization;
+  const quantization = options.quantization ?? (lora && ofAdapter);
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
-  const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
+  const format = quantization === 'fp8' && { isFp8: true as const };
   const weights = nn.weights.map((each): WeightMapping => {
     // For a LoRA weight, `adapts` names the base weight. Usually `adapts` is a state dict key, which is renamed here to
     // match the weight files. For experts and routers, `adapts` is a TensorFlow.js weight name instead. Such a name
     // contains a slash, and stays unchanged.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
+    const shape = shapes.get(each.name);
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
       ...withSavedKeys(each, savedKey),
       ...(isNew && { role: 'newHead' }),
-      ...(isQuantized && isMatrix(each) && { quantized: shapes.get(each.name)! }),
-      ...(mergedLora && { isMerged: true, wasQuantized: isQloraAdapter && isMatrix(each) }),
+      ...(quantization && isQuantizable(each, shape, quantization) && { quantized: shape!, ...format }),
+      ...(mergedLora && { isMerged: true, wasQuantized: ofAdapter === 'nf4' && isQuantizable(each, shape, 'nf4') }),
     };
   });
   const unusedModules = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
@@ -252,10 +255,12 @@ function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: Init
   return obstacles.map((obstacle) => `the adapter ${obstacle}, which LoRA cannot continue; ${advice}`);
 }
 
-/** Whether QLoRA quantizes a weight. As with bitsandbytes, linear layers except lm_head qualify, as do experts. */
-function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefined): boolean {
+/** Whether a weight is quantized. As with bitsandbytes, linear layers except lm_head qualify, as do experts. */
+function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefined, format: Quantization): boolean {
   const { name, role } = mapping;
   const isLinear = name.endsWith('kernel') && shape?.length === 2;
+  // A projection to one number is the gate of a shared expert, which keeps its precision like a router.
+  if (format === 'fp8' && isLinear && shape[1] === 1) return false;
   return (isLinear || isOfExperts(mapping)) && role === 'backbone' && !name.startsWith('lm_head/');
 }
 

@@ -5,7 +5,7 @@ import { formatBytes } from '../../format.ts';
 import {
   type ModelLocation,
   type PretrainedInfo,
-  quantizedShapes,
+  quantizedMatrices,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { listNames, type WeightMatch } from '../files/initial-weights.ts';
@@ -102,15 +102,15 @@ export function matchBaseWeights(
 
 /** Returns each weight's shape by name. For a quantized matrix, this is the original shape, not the packed shape. */
 function shapesOf(info: PretrainedInfo, layout: StateLayout): Map<string, readonly number[]> {
-  const quantized = quantizedShapes(info);
-  return new Map(allTensors(layout).map(({ name, shape }) => [name, quantized.get(name) ?? shape]));
+  const quantized = quantizedMatrices(info);
+  return new Map(allTensors(layout).map(({ name, shape }) => [name, quantized.get(name)?.shape ?? shape]));
 }
 
 function sourcesOf(info: PretrainedInfo, { weights }: TensorMatch): Map<string, SourceTensor> {
-  const quantized = quantizedShapes(info);
+  const quantized = quantizedMatrices(info);
   const sources = new Map<string, SourceTensor>();
   for (const [name, { source }] of weights)
-    if (source !== undefined) sources.set(name, quantized.has(name) ? { ...source, isQuantized: true } : source);
+    if (source !== undefined) sources.set(name, { ...source, quantizedAs: quantized.get(name) });
   return sources;
 }
 

@@ -66,6 +66,7 @@ describe('the micro-batches of a Hugging Face model', function () {
         forwardSegments: 1,
         lossChunks: 1,
         regathered: 0,
+        transposedCopies: 0,
       } as const;
       for (const microBatches of space!.microBatches)
         assert.ok(await planner.builder.traceOf({ ...strategy, microBatches }), `${microBatches} micro-batches`);

@@ -1,5 +1,6 @@
 import { elementTypes } from '../../../computation.ts';
-import { isStack, nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
+import { nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
+import { isStack } from '../../../quantized-matrix.ts';
 import { fillUniform } from '../../../random.ts';
 import { type DType, elementsOf } from '../../../tensor.ts';
 import type { Builder, Tensor } from '../stablehlo/builder.ts';

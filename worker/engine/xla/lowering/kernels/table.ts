@@ -4,6 +4,7 @@ import { blockQuantizations } from './block-quantization.ts';
 import { convolutions } from './convolution.ts';
 import { creations } from './creation.ts';
 import { elementwise } from './elementwise.ts';
+import { fp8Kernels } from './fp8.ts';
 import { groupedLinears } from './grouped-linear.ts';
 import { indexing } from './indexing.ts';
 import type { Lowering } from './lowering.ts';
@@ -26,6 +27,7 @@ export const lowerings: ReadonlyMap<string, Lowering> = new Map(
     convolutions,
     creations,
     elementwise,
+    fp8Kernels,
     groupedLinears,
     indexing,
     matmuls,
