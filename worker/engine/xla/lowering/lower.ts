@@ -3,7 +3,9 @@ import type { Computation, TensorType } from '../../computation.ts';
 import { type KernelCall, mapInputs } from '../../kernel-call.ts';
 import type { Context, Target } from './kernels/lowering.ts';
 import { lowerings } from './kernels/table.ts';
-import { LoopFences } from './loop-fences.ts';
+import { LoopFences } from './loops/fences.ts';
+import { type LoopAttrs, type LoopInputs, loopKernel, lowerLoop } from './loops/loop.ts';
+import { rollLoops } from './loops/roll.ts';
 import { Builder, declaration, type Tensor, typeText } from './stablehlo/builder.ts';
 import { reshape } from './stablehlo/ops.ts';
 import { convert, f32 } from './stablehlo/types.ts';
@@ -23,26 +25,9 @@ export function lowerComputation(
   const builder = new Builder();
   const notes = new Set<string>();
   const context = { ...target, builder, note: (message: string) => void notes.add(message) };
-  const typeOf = (id: number) => computation.values[id] as TensorType;
-  const parameters = builder.parameters(computation.parameters.map(typeOf));
-  const tensors = new Map(computation.parameters.map((id, at) => [id, parameters[at] as Tensor]));
-  const tensorOf = (id: number) => {
-    const tensor = tensors.get(id);
-    if (tensor === undefined) throw new RangeError(`value ${id} is read before it is defined`);
-    return tensor;
-  };
-  const fences = new LoopFences(tensorOf);
-  for (const call of computation.calls) {
-    fences.enter(call);
-    const outputs = lowerCall(call, (id) => fences.read(id), context);
-    call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
-  }
-
+  const parameters = builder.parameters(computation.parameters.map((id) => computation.values[id] as TensorType));
+  const { returned, loopIterations } = lowerCalls(computation, parameters, context);
   const { results, updates } = computation;
-  const returned = [
-    ...results.map(tensorOf),
-    ...updates.map(({ parameter, value }) => coerce(tensorOf(value), parameters[parameter] as Tensor)),
-  ];
   const donations = new Map(
     updates.map(({ parameter }, at) => [parameter, ` {tf.aliasing_output = ${results.length + at} : i32}`]),
   );
@@ -51,8 +36,46 @@ export function lowerComputation(
   return {
     text: `module @hayate {\n${header} {\n${builder.finish('func.return', returned)}\n}\n}\n`,
     notes: [...notes],
-    loopIterations: fences.iterations,
+    loopIterations,
   };
+}
+
+/** Returns the results, then the updates, and the number of iterations that stay unrolled. */
+function lowerCalls(
+  given: Computation,
+  parameters: readonly Tensor[],
+  context: Context,
+): { returned: Tensor[]; loopIterations: number } {
+  // On a GPU, an unrolled loop runs as one CUDA graph, whose kernels may overlap.
+  const computation = context.platform === 'cpu' ? rollLoops(given) : given;
+  const typeOf = (id: number) => computation.values[id] as TensorType;
+  const tensors = new Map(computation.parameters.map((id, at) => [id, coerce(parameters[at] as Tensor, typeOf(id))]));
+  const tensorOf = (id: number) => {
+    const tensor = tensors.get(id);
+    if (tensor === undefined) throw new RangeError(`value ${id} is read before it is defined`);
+    return tensor;
+  };
+  const fences = new LoopFences(tensorOf);
+  let iterationsInBodies = 0;
+  const lowerRolled = (call: KernelCall) => {
+    const attrs = call.attrs as unknown as LoopAttrs;
+    const inputs = mapInputs(call, tensorOf) as unknown as LoopInputs;
+    return lowerLoop(inputs, attrs, context.builder, (bodyParameters, builder) => {
+      const body = lowerCalls(attrs.body, bodyParameters, { ...context, builder });
+      iterationsInBodies += body.loopIterations;
+      return body.returned;
+    });
+  };
+  for (const call of computation.calls) {
+    fences.enter(call);
+    const outputs = call.kernel === loopKernel ? lowerRolled(call) : lowerCall(call, (id) => fences.read(id), context);
+    call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
+  }
+  const returned = [
+    ...computation.results.map(tensorOf),
+    ...computation.updates.map(({ parameter, value }) => coerce(tensorOf(value), parameters[parameter] as Tensor)),
+  ];
+  return { returned, loopIterations: fences.iterations + iterationsInBodies };
 }
 
 /**

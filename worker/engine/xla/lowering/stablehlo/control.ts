@@ -10,16 +10,25 @@ export function forLoop(
   initial: Tensor,
   body: (index: Tensor, carried: Tensor, inner: Capture) => Tensor,
 ): Tensor {
-  const state = [count.builder.constant(0, 'i32'), initial];
-  const block = (results: (index: Tensor, carried: Tensor, inner: Capture) => Tensor[]) => {
+  return forLoopOfAll(count, [initial], (index, [carried], inner) => [body(index, carried!, inner)])[0]!;
+}
+
+/** Like {@link forLoop}, but carries several tensors. */
+export function forLoopOfAll(
+  count: Tensor,
+  initial: readonly Tensor[],
+  body: (index: Tensor, carried: Tensor[], inner: Capture) => Tensor[],
+): Tensor[] {
+  const state = [count.builder.constant(0, 'i32'), ...initial];
+  const block = (results: typeof body) => {
     const builder = count.builder.nested();
-    const [index, carried] = builder.parameters(state) as [Tensor, Tensor];
-    const returned = results(index, carried, (outer) => ({ ...outer, builder }));
-    return `{^loop(${declaration(index)}, ${declaration(carried)}):\n${builder.finish('return', returned)}}`;
+    const parameters = builder.parameters(state);
+    const returned = results(parameters[0]!, parameters.slice(1), (outer) => ({ ...outer, builder }));
+    return `{^loop(${parameters.map(declaration).join(', ')}):\n${builder.finish('return', returned)}}`;
   };
   const condition = block((index, _carried, inner) => [compare(index, '<', inner(count))]);
-  const step = block((index, carried, inner) => [add(index, 1), body(index, carried, inner)]);
-  return count.builder.variadic('while', state, state, {}, [condition, step])[1] as Tensor;
+  const step = block((index, carried, inner) => [add(index, 1), ...body(index, carried, inner)]);
+  return count.builder.variadic('while', state, state, {}, [condition, step]).slice(1);
 }
 
 const startOfRow = (x: Tensor, index: Tensor) => [index, ...x.shape.slice(1).map(() => x.builder.constant(0, 'i32'))];

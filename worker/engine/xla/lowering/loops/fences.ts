@@ -1,6 +1,6 @@
-import type { KernelCall } from '../../kernel-call.ts';
-import type { Tensor } from './stablehlo/builder.ts';
-import { materialize, reshape } from './stablehlo/ops.ts';
+import type { KernelCall } from '../../../kernel-call.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { materialize, reshape } from '../stablehlo/ops.ts';
 
 /** A weight used this many times is assumed to be in a loop. Two uses could also be a Siamese network. */
 const minIterations = 3;
