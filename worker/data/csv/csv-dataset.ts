@@ -5,18 +5,18 @@ import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
 import { classNamed, distinctNames, groupedByCase, normalizedLabel } from '../class-names.ts';
 import { SampleError } from '../sample-error.ts';
-import { type DataFiles, openFiles } from '../shards/files.ts';
-import { readRows } from '../text/rows.ts';
+import { sharedAcrossThreads } from '../scope.ts';
+import { type DataFile, type DataFiles, openFiles } from '../shards/files.ts';
+import { type ReadColumn, readColumns, type WantedColumn } from './columns.ts';
 import {
   type CategoricalColumn,
-  type Cells,
+  type Column,
   type CsvEncoding,
-  encodeCell,
-  encodeFeatures,
+  categoryOf,
+  featuresOf,
   isEncoding,
   type NumericColumn,
-  numberIn,
-  textIn,
+  standardized,
   widthOf,
 } from './encoding.ts';
 
@@ -61,9 +61,6 @@ const schema = options({
 
 const maxCategories = 1000;
 
-/** Calls `read` for every row. If `read` throws, adds the row's file name and line number to the error. */
-type MapRows = <T>(read: (row: Cells) => T) => T[];
-
 /**
  * Reads CSV files with a header into memory, like pandas's `read_csv` followed by scikit-learn's `StandardScaler` and
  * `OneHotEncoder`. `x` is `[numFeatures]`, and `y` one number.
@@ -73,49 +70,65 @@ type MapRows = <T>(read: (row: Cells) => T) => T[];
  * const data = () => csvDataset('/data/houses.csv', { numeric: ['area'], categorical: ['city'], target: 'price' });
  */
 export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEncoding): Promise<CsvDataset> {
-  const isFitted = isEncoding(columns);
-  if (!isFitted) checkOptions(columns);
-  const skip = (error: SampleError) => {
-    throw error;
-  };
+  if (!isEncoding(columns)) checkOptions(columns);
   const opened = await openFiles(files, /\.csv(\.gz)?$/i, {});
-  const read = (file: (typeof opened)[number]) =>
-    Array.fromAsync(readRows(file, { columns: [], sampleBy: 'line', skip }));
-  const rows = (await Array.fromAsync(opened, read)).flat();
-  if (rows.length === 0) throw invalid(`found no rows in ${opened.map(({ name }) => name).join(', ')}`);
-  const mapRows: MapRows = (each) =>
-    rows.map(({ file, position, value }) => {
-      try {
-        return each(value as Cells);
-      } catch (error) {
-        throw new SampleError(file, position, error);
-      }
-    });
-
-  const csv = isFitted ? columns : fit(columns, mapRows);
+  const key = JSON.stringify(['csv', [files].flat().map(String), columns]);
+  const { csv, encoded } = await sharedAcrossThreads(key, () => readTable(opened, columns));
+  const targets = encoded.at(-1)!;
   const classes = 'categories' in csv.target ? csv.target.categories : undefined;
-  const encodeTarget = (row: Cells) => {
-    const { name } = csv.target;
-    const named = classes && classNamed(normalizedLabel(textIn(row, name)), classes);
-    return encodeCell(named === undefined ? row : { [name]: named }, csv.target);
-  };
-  // Only validate the rows here. `getItem` encodes each row on demand, because a one-hot encoded row can take 1,000
-  // times more memory.
-  mapRows((row) => {
-    for (const column of csv.features) encodeCell(row, column);
-    encodeTarget(row);
-  });
   return {
-    numSamples: rows.length,
+    numSamples: targets.length,
     numFeatures: csv.features.reduce((sum, column) => sum + widthOf(column), 0),
-    getItem: (index) => {
-      const row = rows[index]!.value as Cells;
-      const y = encodeTarget(row);
-      return { x: Float32Array.from(encodeFeatures(row, csv)), y: classes ? Int32Array.of(y) : Float32Array.of(y) };
-    },
+    // A row is expanded on demand, because a one-hot encoded row can take 1,000 times more memory.
+    getItem: (index) => ({
+      x: featuresOf(csv, (_, at) => encoded[at]![index]!),
+      y: classes ? Int32Array.of(targets[index]!) : Float32Array.of(targets[index]!),
+    }),
     metadata: { csv },
     ...(classes && { classes }),
   };
+}
+
+/** Returns the encoding, and one number per row for each feature column and then for the target. */
+async function readTable(files: readonly DataFile[], columns: CsvOptions | CsvEncoding) {
+  const read = await readColumns(files, wantedColumns(columns));
+  if (read[0]!.values.length === 0) throw invalid(`found no rows in ${files.map(({ name }) => name).join(', ')}`);
+  const csv = isEncoding(columns) ? columns : fit(columns, read);
+  const encoded = [...csv.features, csv.target].map((column, at) => encode(read[at]!, column, column === csv.target));
+  return { csv, encoded };
+}
+
+function wantedColumns(columns: CsvOptions | CsvEncoding): WantedColumn[] {
+  if (isEncoding(columns)) {
+    return [...columns.features, columns.target].map((column) => {
+      if ('categories' in column) return { name: column.name, kind: 'text' };
+      return { name: column.name, kind: column.fillsMissing ? 'optionalNumber' : 'number' };
+    });
+  }
+  const { numeric = [], categorical = [], target, targetType, missing } = columns;
+  return [
+    ...numeric.map((name) => ({ name, kind: missing === 'mean' ? 'optionalNumber' : 'number' }) as const),
+    ...categorical.map((name) => ({ name, kind: 'text' }) as const),
+    { name: target, kind: targetType === 'class' ? 'text' : 'number' },
+  ];
+}
+
+function encode({ values, texts }: ReadColumn, column: Column, isTarget: boolean): Float32Array {
+  const encoded = new Float32Array(new SharedArrayBuffer(values.length * Float32Array.BYTES_PER_ELEMENT));
+  if (!('categories' in column)) {
+    values.forEach((value, row) => (encoded[row] = standardized(value, column)));
+    return encoded;
+  }
+  const categories = texts.map(({ text, file, position }) => {
+    const named = isTarget ? classNamed(normalizedLabel(text), column.categories) : undefined;
+    try {
+      return categoryOf(named ?? text, column);
+    } catch (error) {
+      throw new SampleError(file, position, error);
+    }
+  });
+  values.forEach((textIndex, row) => (encoded[row] = categories[textIndex]!));
+  return encoded;
 }
 
 function checkOptions(given: CsvOptions): void {
@@ -135,10 +148,11 @@ function checkOptions(given: CsvOptions): void {
 
 function fit(
   { numeric = [], categorical = [], target, targetType, classes, missing }: CsvOptions,
-  mapRows: MapRows,
+  read: readonly ReadColumn[],
 ): CsvEncoding {
+  const columnNamed = (name: string) => read.find((column) => column.name === name)!;
   const scaled = (name: string, fillsMissing: boolean): NumericColumn => {
-    const values = mapRows((row) => numberIn(row, name)).filter((value) => value !== undefined);
+    const values = columnNamed(name).values.filter((value) => !Number.isNaN(value));
     if (values.length === 0) throw invalid(`found no numbers in the column ${name}`);
     const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
     const variance = values.reduce((sum, value) => sum + (value - mean) ** 2, 0) / values.length;
@@ -147,7 +161,7 @@ function fit(
     return { name, mean, std: isConstant ? 1 : Math.sqrt(variance), fillsMissing };
   };
   const listed = (name: string): CategoricalColumn => {
-    const categories = distinctNames(mapRows((row) => normalizedLabel(textIn(row, name)))).sort();
+    const categories = distinctNames(columnNamed(name).texts.map(({ text }) => normalizedLabel(text))).sort();
     if (categories.length <= maxCategories) return { name, categories };
     throw invalid(`supports ${maxCategories} categories, but ${name} has ${categories.length}: ${textOf(categories)}`);
   };

@@ -39,10 +39,11 @@ export const isEncoding = (value: unknown): value is CsvEncoding =>
 export const widthOf = (column: Column): number => ('categories' in column ? column.categories.length : 1);
 
 /** Parses the cell in column `name` as a number. Returns undefined for an empty cell. @throws TypeError */
-export function numberIn(row: Cells, name: string): number | undefined {
+function numberIn(row: Cells, name: string): number | undefined {
   const text = textIn(row, name);
   if (text === '') return undefined;
-  if (Number.isFinite(Math.fround(Number(text)))) return Number(text);
+  const value = Number(text);
+  if (Number.isFinite(Math.fround(value))) return value;
   throw new TypeError(`column ${name} has ${textOf(text)}, which is not a finite number`);
 }
 
@@ -54,27 +55,44 @@ export function textIn(row: Cells, name: string): string {
   return (typeof cell === 'string' ? cell : textOf(cell)).trim();
 }
 
-/** Encodes a numeric cell as its standardized value, and a categorical cell as its category index. @throws TypeError */
-export function encodeCell(row: Cells, column: Column): number {
-  const { name } = column;
-  if ('categories' in column) {
-    const label = normalizedLabel(textIn(row, name));
-    let index = column.categories.indexOf(label);
-    if (index < 0) index = column.categories.findIndex((category) => isSameName(category, label));
-    if (index >= 0) return index;
-    const known = textOf(column.categories);
-    throw new TypeError(`column ${name} has ${textOf(row[name])}, but the training data has only ${known}`);
-  }
+/** The index of a cell's category. @throws TypeError */
+export function categoryOf(text: string, { name, categories }: CategoricalColumn): number {
+  const label = normalizedLabel(text);
+  let index = categories.indexOf(label);
+  if (index < 0) index = categories.findIndex((category) => isSameName(category, label));
+  if (index >= 0) return index;
+  throw new TypeError(`column ${name} has ${textOf(text)}, but the training data has only ${textOf(categories)}`);
+}
+
+/** Like {@link numberIn}, but returns NaN for an empty cell that counts as the mean. @throws TypeError */
+export function requiredNumberIn(row: Cells, name: string, fillsMissing: boolean): number {
   const value = numberIn(row, name);
-  if (value !== undefined) return (value - column.mean) / column.std;
-  if (column.fillsMissing) return 0;
+  if (value !== undefined || fillsMissing) return value ?? Number.NaN;
   throw new TypeError(`column ${name} is empty; remove the row, or for a feature, train with missing: 'mean'`);
 }
 
-/** The model's input for a row, in both training and prediction. @throws TypeError */
-export function encodeFeatures(row: Cells, { features }: CsvEncoding): number[] {
-  return features.flatMap((column) => {
-    const value = encodeCell(row, column);
-    return 'categories' in column ? column.categories.map((_, index) => Number(index === value)) : value;
+export const standardized = (value: number, { mean, std }: NumericColumn): number =>
+  Number.isNaN(value) ? 0 : (value - mean) / std;
+
+/**
+ * The model's input for a row, in both training and prediction.
+ * @param encoded returns the standardized value of a numeric column, and the category index of another
+ */
+export function featuresOf({ features }: CsvEncoding, encoded: (column: Column, at: number) => number): Float32Array {
+  const x = new Float32Array(features.reduce((sum, column) => sum + widthOf(column), 0));
+  let offset = 0;
+  features.forEach((column, at) => {
+    if ('categories' in column) x[offset + encoded(column, at)] = 1;
+    else x[offset] = encoded(column, at);
+    offset += widthOf(column);
+  });
+  return x;
+}
+
+/** @throws TypeError */
+export function encodeFeatures(row: Cells, encoding: CsvEncoding): Float32Array {
+  return featuresOf(encoding, (column) => {
+    if ('categories' in column) return categoryOf(textIn(row, column.name), column);
+    return standardized(requiredNumberIn(row, column.name, column.fillsMissing), column);
   });
 }

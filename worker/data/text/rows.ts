@@ -1,12 +1,12 @@
 import { isUtf8 } from 'node:buffer';
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
-import type { CsvError, InfoRecord } from 'csv-parse';
 import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from '../shards/block-reader.ts';
 import type { DataFile } from '../shards/files.ts';
+import { type CsvRecord, cellsOf, csvRecords } from './csv-records.ts';
 import { float, fromJson } from './python-values.ts';
 
 export const textExtensions = /\.(?:(txt|jsonl|ndjson|json|csv)(\.gz)?|(parquet))$/i;
@@ -201,16 +201,7 @@ function asJson(value: unknown, type: SchemaTree | undefined): unknown {
   return Object.fromEntries(present.map(([name, field]) => [name, asJson(field, childOf(type, name))]));
 }
 
-interface CsvRecord {
-  /** One character per byte, so that invalid UTF-8 spoils only its own row. */
-  cells: string[];
-  firstLine: number;
-  lineBreaks: number;
-  endByte: number;
-}
-
 const decodeCell = (cell: string) => {
-  if (!/[\x80-\xff]/.test(cell)) return cell;
   const bytes = Buffer.from(cell, 'latin1');
   if (!isUtf8(bytes)) throw new Error('the row is not valid utf-8');
   return bytes.toString();
@@ -218,95 +209,60 @@ const decodeCell = (cell: string) => {
 
 async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): AsyncGenerator<Row> {
   let header: string[] | undefined;
-  let startByte = 0;
-  for await (const { cells, firstLine, lineBreaks, endByte } of csvRecords(file, chunks)) {
+  let emptyRow: Record<string, string> = {};
+  const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
     const position = `line ${firstLine}`;
-    const bytes = endByte - startByte;
-    startByte = endByte;
+    if (text === undefined)
+      throw unskippable(file, position, `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`);
+    if (header === undefined) requireCommas(file, text);
+    const raw = cellsOf(text);
+    if (raw === undefined)
+      throw unskippable(
+        file,
+        position,
+        'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
+      );
     // Spreadsheets write an empty row as its commas.
-    if (cells.every((cell) => /^[ \t]*$/.test(cell))) continue;
+    if (raw.every((cell) => /^[ \t]*$/.test(cell))) return undefined;
     try {
-      if (header === undefined) header = columnNames(cells.map(decodeCell));
-      else if (cells.length !== header.length)
-        throw new Error(`the row has ${cells.length} cells, but the header has ${header.length}`);
-      else
-        yield {
-          file,
-          position,
-          value: Object.fromEntries(header.map((name, at) => [name, decodeCell(cells[at]!)])),
-          bytes,
-          isCsv: true,
-        };
+      if (header !== undefined && raw.length !== header.length)
+        throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
+      const cells = /[\x80-\xff]/.test(text) ? raw.map(decodeCell) : raw;
+      if (header === undefined) {
+        header = columnNames(cells);
+        emptyRow = Object.fromEntries(header.map((name) => [name, '']));
+        return undefined;
+      }
+      // Copying an object is several times faster than building one key by key.
+      const value = { ...emptyRow };
+      for (let at = 0; at < cells.length; at++) value[header[at]!] = cells[at]!;
+      return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
-      const mayBeSeveralRows = lineBreaks > 0 && cells.length !== header?.length;
+      const mayBeSeveralRows = lineBreaks > 0 && raw.length !== header?.length;
       if (header === undefined || mayBeSeveralRows) throw unskippable(file, position, error);
       skip(new SampleError(file, position, error));
+      return undefined;
     }
-  }
-}
-
-async function* csvRecords(file: string, chunks: Chunks): AsyncGenerator<CsvRecord> {
-  const { parse } = await import('csv-parse');
-  async function* limited() {
-    let lineBytes = 0;
-    let isFirst = true;
-    for await (const chunk of chunks) {
-      if (isFirst) requireCommas(file, chunk);
-      isFirst = false;
-      // Limit the line length here, because the parser's own limit does not count empty fields.
-      lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
-      if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
-      yield chunk;
-    }
-  }
-  // Count the lines here, because the parser counts a CRLF within quotes twice.
-  let recordLines = 0;
-  const located = (cells: string[], { empty_lines, bytes }: InfoRecord): CsvRecord => {
-    const firstLine = recordLines + empty_lines + 1;
-    const lineBreaks = cells.reduce((sum, cell) => sum + (cell.match(/\r\n?|\n/g)?.length ?? 0), 0);
-    recordLines += lineBreaks + 1;
-    return { cells, firstLine, lineBreaks, endByte: bytes };
   };
-  const parser = parse({
-    encoding: 'latin1',
-    on_record: located as never,
-    relax_column_count: true,
-    skip_empty_lines: true,
-    max_record_size: maxRowBytes,
-    // By default the parser accepts only the first kind of line ending that it sees, but files may mix several kinds.
-    record_delimiter: ['\r\n', '\n', '\r'],
-  });
-  try {
-    yield* pipeline(limited(), parser, () => {});
-  } catch (error) {
-    if (error instanceof ProgramError) throw error;
-    const causes = {
-      quote: 'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
-      size: `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`,
-    };
-    const { code } = error as CsvError;
-    let cause = error;
-    if (/QUOTE/.test(code)) cause = causes.quote;
-    else if (code === 'CSV_MAX_RECORD_SIZE') cause = causes.size;
-    throw unskippable(file, `line ${recordLines + parser.info.empty_lines + 1}`, cause);
+  for await (const records of csvRecords(chunks, maxRowBytes)) {
+    for (const record of records) {
+      const row = read(record);
+      if (row !== undefined) yield row;
+    }
   }
 }
 
-/** Throws if the header at the start of `chunk` has another separator, as spreadsheets write in many countries. */
-function requireCommas(file: string, chunk: Uint8Array): void {
-  const [header = ''] = Buffer.from(chunk.subarray(0, 1 << 16))
-    .toString('latin1')
-    .trimStart()
-    .split(/[\r\n]/, 1);
-  const unquoted = header.replaceAll(/"[^"]*"/g, '');
+/** Throws if the header has another separator, as spreadsheets write in many countries. */
+function requireCommas(file: string, header: string): void {
+  const unquoted = header.trimStart().replaceAll(/"[^"]*"/g, '');
   const [separator] = /[;\t]/.exec(unquoted) ?? [];
   if (separator === undefined || unquoted.includes(',')) return;
   const problem = `the columns of ${file} are separated by ${separator === ';' ? 'semicolons' : 'tabs'}`;
   throw new ProgramError('badData', `${problem}; save it with commas between the columns`);
 }
 
-/** Throws if a column name repeats, because the parser would keep only the last such column. Empty names may repeat. */
+/** Throws if a column name repeats, because a row would keep only the last such column. Empty names may repeat. */
 function columnNames(header: string[]): string[] {
   const names = header.map((name) => name.trim());
   const seen = new Set<string>();

@@ -83,7 +83,7 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
     // would reach the model without being scaled.
     if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
-    const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);
+    const values = Array.from(csv ? encodeFeatures(sample as Cells, csv) : (sample as ArrayLike<number>));
     if (values.length !== size) throw new TypeError(`it has ${values.length} values, but the model needs ${size}`);
     const at = values.findIndex((value) => !Number.isFinite(value));
     if (at >= 0) throw new TypeError(`its value ${at} is ${textOf(values[at])}, which is not a finite number`);

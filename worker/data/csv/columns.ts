@@ -1,0 +1,56 @@
+import { SampleError } from '../sample-error.ts';
+import type { DataFile } from '../shards/files.ts';
+import { type Row, readRows } from '../text/rows.ts';
+import { type Cells, requiredNumberIn, textIn } from './encoding.ts';
+
+export interface WantedColumn {
+  name: string;
+  kind: 'number' | 'optionalNumber' | 'text';
+}
+
+export interface ReadColumn {
+  name: string;
+  /** One per row: a number, NaN for an empty optional number, or an index into `texts`. */
+  values: number[];
+  /** The distinct texts, each with the place where it first occurs. */
+  texts: (Pick<Row, 'file' | 'position'> & { text: string })[];
+}
+
+/**
+ * Reads some columns of CSV files, and keeps nothing of the others.
+ * @throws SampleError with the place of the first invalid row or cell
+ */
+export async function readColumns(files: readonly DataFile[], wanted: readonly WantedColumn[]): Promise<ReadColumn[]> {
+  const collectors = wanted.map(collectorOf);
+  const skip = (error: SampleError) => {
+    throw error;
+  };
+  for (const file of files) {
+    for await (const row of readRows(file, { columns: [], sampleBy: 'line', skip })) {
+      try {
+        for (const { add } of collectors) add(row);
+      } catch (error) {
+        throw new SampleError(row.file, row.position, error);
+      }
+    }
+  }
+  return collectors.map(({ column }) => column);
+}
+
+function collectorOf({ name, kind }: WantedColumn): { column: ReadColumn; add: (row: Row) => void } {
+  const column: ReadColumn = { name, values: [], texts: [] };
+  const indices = new Map<string, number>();
+  const addText = ({ value, file, position }: Row) => {
+    const cell = textIn(value as Cells, name);
+    if (!indices.has(cell)) {
+      // A slice of a string would keep the whole chunk of the file in memory.
+      const text = structuredClone(cell);
+      indices.set(text, column.texts.push({ text, file, position }) - 1);
+    }
+    column.values.push(indices.get(cell)!);
+  };
+  const addNumber = ({ value }: Row) => {
+    column.values.push(requiredNumberIn(value as Cells, name, kind === 'optionalNumber'));
+  };
+  return { column, add: kind === 'text' ? addText : addNumber };
+}
