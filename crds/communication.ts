@@ -23,13 +23,14 @@ export const quantization = z
 
 export const quantizationBits = { Int8: 8, Int4: 4 } as const;
 
+export const allReduceOrder = z.enum(['Priority', 'FIFO']);
+
 export const communication = z
   .object({
-    order: z
-      .enum(['Priority', 'FIFO'])
-      .default('Priority')
+    order: allReduceOrder
+      .optional()
       .describe(
-        'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps.',
+        'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. If unset, the job times both orders in its first steps, and switches from Priority to FIFO if that is 5 % faster. With training.deterministic on GPUs, it uses Priority. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps.',
       ),
     algorithm,
     gradientPrecision: z
@@ -81,7 +82,6 @@ export const communication = z
   })
   .describe('Settings for the gradient all-reduce.')
   .default({
-    order: 'Priority',
     algorithm: 'Auto',
     transport: 'Auto',
     port: 29_600,

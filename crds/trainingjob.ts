@@ -359,6 +359,12 @@ export const progress = z.object({
     .describe(
       'name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth is far from the one that memory.sharding: Auto assumed.',
     ),
+  schedule: z
+    .object({ order: z.string().max(64), speedup: decimal, source: z.string().max(64) })
+    .optional()
+    .describe(
+      'order: the order of the all-reduce in use, Priority or FIFO. speedup: the time of a step in FIFO order, divided by its time in the order Priority. source: Measured after the job has tried both orders, and otherwise Predicted. Unset with one rank or with sharding.',
+    ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
   saving: z

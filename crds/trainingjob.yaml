@@ -444,7 +444,6 @@ spec:
                   type: object
                   description: Settings for the gradient all-reduce.
                   default:
-                    order: Priority
                     algorithm: Auto
                     transport: Auto
                     port: 29600
@@ -453,8 +452,7 @@ spec:
                   properties:
                     order:
                       type: string
-                      description: "Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps."
-                      default: Priority
+                      description: "Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. If unset, the job times both orders in its first steps, and switches from Priority to FIFO if that is 5 % faster. With training.deterministic on GPUs, it uses Priority. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps."
                       enum:
                         - Priority
                         - FIFO
@@ -1368,6 +1366,24 @@ spec:
                         advice:
                           type: string
                           maxLength: 1024
+                    schedule:
+                      type: object
+                      description: "order: the order of the all-reduce in use, Priority or FIFO. speedup: the time of a step in FIFO order, divided by its time in the order Priority. source: Measured after the job has tried both orders, and otherwise Predicted. Unset with one rank or with sharding."
+                      required:
+                        - order
+                        - speedup
+                        - source
+                      properties:
+                        order:
+                          type: string
+                          maxLength: 64
+                        speedup:
+                          type: string
+                          description: A decimal number encoded as a string.
+                          maxLength: 32
+                        source:
+                          type: string
+                          maxLength: 64
                     engine:
                       type: string
                       maxLength: 64

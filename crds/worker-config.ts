@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { allReduceOrder } from './communication.ts';
 import { podResources } from './pod-resources.ts';
 import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
@@ -283,6 +284,10 @@ export const workerReport = z.object({
   reachesStorage: z.boolean().optional(),
   /** Lower bound on the time of the last recorded step. See `communication.limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
+  /** The order in use, and the speedup of scheduled all-reduce over FIFO order. */
+  schedule: z
+    .object({ order: allReduceOrder, speedup: z.number(), source: z.enum(['Measured', 'Predicted']) })
+    .optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
   memory: z
     .object({ predictedBytes: z.number(), measuredBytes: z.number(), deviceBytes: z.number().optional() })
@@ -383,14 +388,16 @@ export type TerminationMessage = z.output<typeof terminationMessage>;
 
 /** The predicted time of a step with scheduled all-reduce, in FIFO order, and without any overlap. */
 export const scheduleComparison = z.object({
-  /** The job's `communication.order`. */
-  order: z.enum(['Priority', 'FIFO']),
+  /** The order in use: the job's `communication.order`, or the one that its trial chose. */
+  order: allReduceOrder,
   prioritySeconds: z.number(),
   /** Unset for a sharded job, which has only one order. */
   fifoSeconds: z.number().optional(),
   withoutOverlapSeconds: z.number(),
   /** Set if both orders take the same time. */
   whyOrderGainsNothing: z.string().optional(),
+  /** The times from the job's trial of both orders. Unlike the fields above, they are not predicted. */
+  measured: z.object({ prioritySeconds: z.number(), fifoSeconds: z.number() }).optional(),
 });
 export type ScheduleComparison = z.output<typeof scheduleComparison>;
 

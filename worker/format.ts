@@ -94,6 +94,7 @@ export const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/
 /** Formats the line on scheduled all-reduce that `hayate plan`, a job's summary and its HTML report show. */
 export function describeSchedules(comparison: ScheduleComparison): string {
   const { order, prioritySeconds, fifoSeconds, withoutOverlapSeconds, whyOrderGainsNothing } = comparison;
+  if (comparison.measured !== undefined) return describeTrial(comparison);
   const priority = formatSeconds(prioritySeconds);
   const serial = `${formatSeconds(withoutOverlapSeconds)} without overlap`;
   const reason = whyOrderGainsNothing === undefined ? '' : `; the order gains nothing, because ${whyOrderGainsNothing}`;
@@ -102,6 +103,17 @@ export function describeSchedules(comparison: ScheduleComparison): string {
   const fifo = `${formatSeconds(fifoSeconds)} in FIFO order`;
   const orders = order === 'FIFO' ? `${fifo} (as planned), ${scheduled}` : `${scheduled} (as planned), ${fifo}`;
   return `predicted step: ${orders}, ${serial}${reason}`;
+}
+
+/** Formats the result of a job's trial of both orders. */
+export function describeTrial({ order, measured }: Pick<ScheduleComparison, 'order' | 'measured'>): string {
+  if (measured === undefined)
+    return 'keeping scheduled all-reduce: validation, checkpoints or snapshots left too few steps to time both orders';
+  const { prioritySeconds, fifoSeconds } = measured;
+  const scheduled = `${formatSeconds(prioritySeconds)} with scheduled all-reduce`;
+  const fifo = `${formatSeconds(fifoSeconds)} in FIFO order`;
+  const orders = order === 'FIFO' ? `${fifo} (chosen), ${scheduled}` : `${scheduled} (chosen), ${fifo}`;
+  return `measured step: ${orders}; speedup over FIFO order: ${(fifoSeconds / prioritySeconds).toFixed(2)}`;
 }
 
 /** Formats the line on memory recycling that `hayate plan`, a job's summary and its HTML report show. */

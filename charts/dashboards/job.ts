@@ -181,13 +181,25 @@ function efficiency() {
       width: 6,
     }),
     statPanel({
+      title: 'Speedup over FIFO order',
+      description:
+        'How much faster scheduled all-reduce makes a step than FIFO order, and the order in use. The speedup is predicted until the job has tried both orders. If FIFO order is 5% faster, the job switches to it.',
+      queries: {
+        '{{source}}, {{order}} in use': `max by (source, order) (hayate_scheduled_all_reduce_speedup{${selector}})`,
+      },
+      decimals: 2,
+      noValue: 'one order',
+      last: true,
+      width: 6,
+    }),
+    statPanel({
       title: 'Tokens per second',
       description: 'Throughput of all workers combined, including padding tokens.',
       queries: { 'tokens/s': `sum(rate(hayate_tokens_total{${selector}}[$__rate_interval]))` },
       unit: 'short',
       noValue: 'no tokens',
       last: true,
-      width: 6,
+      width: 4,
     }),
     statPanel({
       title: 'Model FLOPs utilization',
@@ -198,7 +210,7 @@ function efficiency() {
       decimals: 0,
       noValue: 'no known GPU',
       last: true,
-      width: 6,
+      width: 4,
     }),
     statPanel({
       title: 'Gradient norm',
@@ -208,7 +220,7 @@ function efficiency() {
       decimals: 3,
       noValue: 'not computed',
       last: true,
-      width: 6,
+      width: 4,
     }),
   ];
 }

@@ -222,6 +222,7 @@ function reported(report: WorkerReport): Reported {
       ...(memory === undefined ? {} : { memory: peaksOf(memory) }),
       ...(report.sharding !== undefined && { sharding: report.sharding.slice(0, 64) }),
       ...(report.network && { network: networkOf(report.network) }),
+      ...(report.schedule && { schedule: { ...report.schedule, speedup: decimal(report.schedule.speedup) } }),
       ...(report.saving && { saving: report.saving }),
       ...(report.export && { export: report.export }),
       engine: engine.slice(0, 64),

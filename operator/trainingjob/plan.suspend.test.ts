@@ -277,12 +277,18 @@ describe('planJob: progress', () => {
       { reason: 'SocketFallback', message },
       { reason: 'Succeeded', message: 'from a newer worker' },
     ];
-    cluster.report = { ...report(1), network, warnings };
+    cluster.report = {
+      ...report(1),
+      network,
+      warnings,
+      schedule: { order: 'FIFO', speedup: 0.889, source: 'Measured' },
+    };
     cluster.reconcile();
     cluster.reconcile();
     assert.equal(cluster.condition('NetworkDegraded'), 'True SocketFallback');
     assert.equal(cluster.condition('WorkerWarning'), 'True UnknownWarning');
     assert.deepEqual(cluster.status.progress?.network, { name: 'Socket', nodes: 2, busBytesPerSecond: '1230000000' });
+    assert.deepEqual(cluster.status.progress?.schedule, { order: 'FIFO', speedup: '0.889', source: 'Measured' });
     assert.deepEqual(cluster.events, ['Started', 'Running', 'SocketFallback', 'UnknownWarning']);
     cluster.report = undefined;
     cluster.reconcile();

@@ -21,6 +21,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   recovery: () => import('./recovery.ts'),
   restarts: () => import('./restarts.ts'),
   nodes: () => import('./nodes/main.ts'),
+  order: () => import('./order.ts'),
   planning: () => import('./planning/main.ts'),
   'quantized-files': () => import('./large-weights/quantized.ts'),
   operator: () => import('./operator/main.ts'),

@@ -1,8 +1,9 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { type Endpoint } from '@hayate/worker/communication/channels.ts';
 import type { ChannelsOptions } from '../../worker/communication/channels.ts';
+import type { TrialResult } from '../../worker/communication/schedule/order-trial.ts';
 import type { RecordedStep } from '../../worker/communication/timeline/recorded-step.ts';
-import type { AllReducePlan, LinkConstants } from '../../worker/communication/types.ts';
+import type { AllReducePlan, LinkConstants, Order } from '../../worker/communication/types.ts';
 import type { PlannerOptions } from '../../worker/compile/plan-builder.ts';
 import type { BuildSummary } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
@@ -33,8 +34,11 @@ export type ConnectionCommand =
 
 /** Benchmark-specific commands. */
 export type RankCommand =
-  /** With `isLagging`, the rank submits a bucket only after the previous bucket has been reduced. */
-  | { kind: 'steps'; plan: AllReducePlan; steps: number; isLagging?: boolean }
+  /**
+   * With `isLagging`, the rank submits a bucket only after the previous bucket has been reduced. With `orders`, the
+   * submissions take those orders in turn.
+   */
+  | { kind: 'steps'; plan: AllReducePlan; steps: number; isLagging?: boolean; orders?: readonly Order[] }
   | { kind: 'time'; plan: AllReducePlan; repeats: number }
   | { kind: 'emulate'; plan: AllReducePlan; step: EmulatedStep; steps: number }
   /** Compiles the training step. With `isBatchResident`, all steps reuse one batch that stays on the device. */
@@ -64,6 +68,7 @@ export interface TrainedRank {
   endedMs: number[];
   /** Only rank 0 records steps. */
   recorded: RecordedStep[];
+  trial?: TrialResult | undefined;
   loss: number | undefined;
   weightsDigest: string;
   measuredPeakBytes: number;

@@ -274,7 +274,7 @@ export class WorkerRig {
         maxSkippedSteps: setting.maxSkippedSteps,
       },
       communication: {
-        order: setting.order ?? 'Priority',
+        order: setting.order,
         algorithm,
         gradientPrecision: setting.gradientPrecision,
         quantization: setting.quantization,

@@ -72,6 +72,22 @@ describe('all-reduce across processes @integration', () => {
     for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
   });
 
+  it('is exact if the order changes while buckets are in flight, also with a rank that lags', async () => {
+    ranks = await startRanks({ worldSize: 3, channels: 2 });
+    const buckets = [60_000, 700_000, 40, 300_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));
+    const plan = planAllReduce({ buckets, worldSize: 3, constants, order: 'Priority', algorithm: 'TwoShot' });
+    const orders = ['Priority', 'FIFO', 'FIFO', 'Priority', 'Priority'] as const;
+    const expected = referenceDigest(plan, 5);
+    for (const laggard of [0, 2, undefined]) {
+      const summed = await Promise.all(
+        ranks.map((rank, at) =>
+          rank.request({ kind: 'steps', plan, steps: 5, orders, isLagging: at === laggard }, 'reduced'),
+        ),
+      );
+      for (const { digest } of summed) assert.equal(digest, expected);
+    }
+  });
+
   it('keeps sending while a rank has not yet computed a more urgent bucket', async () => {
     ranks = await startRanks({ worldSize: 3, channels: 1 });
     const buckets = [60_000, 2_200_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));

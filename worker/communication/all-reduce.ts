@@ -3,7 +3,7 @@ import type { KernelMemory } from './reduce/kernel.ts';
 import type { Route } from './schedule/routes.ts';
 import type { Transfer } from './transfer-times.ts';
 import type { Connection } from './transport/connection.ts';
-import type { AllReducePlan } from './types.ts';
+import type { AllReducePlan, Order } from './types.ts';
 
 /** The all-reduce state that one thread sees. The threads of a rank share `memory`, but each has its own sockets. */
 export interface SharedAllReduce {
@@ -30,6 +30,8 @@ export interface AllReduce<Data = Float32Array | Uint16Array> {
   outgoing(bucket: number): Data;
   /** Starts the bucket's all-reduce. All ranks must submit their buckets in the same order. */
   submit(bucket: number): void;
+  /** Sets the order of the buckets that are submitted from now on. All ranks must call it before the same bucket. */
+  setOrder(order: Order): void;
   /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws `AllReduceError`. */
   await(bucket: number): number;
   /**

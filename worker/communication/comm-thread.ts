@@ -7,6 +7,9 @@
  * ready on all ranks. If all buckets of higher priority have completed in this step, rank 0 announces the bucket's
  * remaining slices at once. In FIFO order, or if the update waits for all gradients, nothing is announced: slices run
  * in submission order, which is the same on all ranks.
+ *
+ * The order may change between two submissions, so the oldest unfinished one decides whether a turn is announced.
+ * All ranks have run the same turns, so every rank that has any work finds the same oldest submission.
  */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
@@ -17,9 +20,8 @@ import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';
 import { pipelineSlices } from './pipeline-slices.ts';
-import { usesPriority } from './schedule/launches.ts';
 import type { Slice } from './schedule/routes.ts';
-import { groupOf, shardingOf } from './schedule/sharding.ts';
+import { groupOf } from './schedule/sharding.ts';
 import { toRecord } from './shared-state.ts';
 import { monotonicMs, type Transfer } from './transfer-times.ts';
 import { Ring } from './transport/ring.ts';
@@ -50,8 +52,6 @@ const { worldSize, ranksPerHost } = plan;
 const thread = new CollectiveExecutor(shared, channel, queue && new Ring(queue));
 const { state, times, chunks } = thread;
 const others = receivers(rank, allRanks(worldSize));
-
-const isFifo = !usesPriority(plan) || shardingOf(plan.buckets) !== undefined;
 
 const workItems = plan.buckets.flatMap((bucket): Work[] => {
   const { id, layer, collective, phase, level, shards = 1 } = bucket;
@@ -88,13 +88,11 @@ try {
 
 /** Blocks until work is available. Returns undefined after shutdown or failure. */
 function next(): Turn | undefined {
-  const urgent = state.waitFor(mostUrgent);
-  if (urgent === undefined) return undefined;
-  if (isFifo) {
-    // Search again. If two buckets were submitted during the first search, it may have seen only the newer bucket.
-    const oldest = mostUrgent()!;
-    return { work: oldest, slices: slicesLeft(oldest) };
-  }
+  if (state.waitFor(oldestSubmitted) === undefined) return undefined;
+  // Search again. If two buckets were submitted during the first search, it may have seen only the newer bucket.
+  const oldest = oldestSubmitted()!;
+  if (state.isFifo(oldest.bucket)) return { work: oldest, slices: slicesLeft(oldest) };
+  const urgent = mostUrgent()!;
   if (rank === 0) return announceTurn(urgent);
   sendTurn([0], { work: urgent, slices: 1 });
   const turn = receiveTurn(0, urgent);
@@ -140,21 +138,27 @@ function slicesLeft({ slices, done }: Work): number {
 /** Whether all buckets with a higher priority than this one have completed in the current step. */
 function isLast({ bucket, priority }: Work): boolean {
   const steps = state.submitted(bucket);
-  return workItems.every((other) => other.priority >= priority || other.done >= steps * other.slices.length);
+  // The trial's bucket is sent only once, so it would never count as completed.
+  const ofEachStep = workItems.filter((other) => other.bucket !== plan.trialBucket);
+  return ofEachStep.every((other) => other.priority >= priority || other.done >= steps * other.slices.length);
 }
 
 function isSubmitted({ bucket, slices, done }: Work): boolean {
   return state.submitted(bucket) * slices.length > done;
 }
 
-/**
- * Returns the submitted bucket with the lowest layer index, because the next forward pass needs that layer first. In
- * FIFO order, returns the bucket that was submitted first.
- */
+/** Returns the submitted bucket with the lowest layer index, because the next forward pass needs that layer first. */
 function mostUrgent(): Work | undefined {
-  const urgency = (work: Work) => (isFifo ? state.ticket(work.bucket) : work.priority);
+  return firstSubmittedBy(({ priority }) => priority);
+}
+
+function oldestSubmitted(): Work | undefined {
+  return firstSubmittedBy(({ bucket }) => state.ticket(bucket));
+}
+
+function firstSubmittedBy(keyOf: (work: Work) => number): Work | undefined {
   return workItems.filter(isSubmitted).reduce<Work | undefined>((best, work) => {
-    return best === undefined || urgency(work) < urgency(best) ? work : best;
+    return best === undefined || keyOf(work) < keyOf(best) ? work : best;
   }, undefined);
 }
 

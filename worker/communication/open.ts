@@ -3,8 +3,10 @@ import type { AllReduce, SharedAllReduce } from './all-reduce.ts';
 import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';
+import { usesPriority } from './schedule/launches.ts';
+import { shardingOf } from './schedule/sharding.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
-import { bucketWords } from './types.ts';
+import { bucketWords, type Order } from './types.ts';
 
 /** Added to the compute thread's timeout, so that the main thread times out first and can name the stalled rank. */
 const graceMs = 5000;
@@ -21,13 +23,18 @@ export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce
       ? new Uint16Array(memory.buffer, arena.buckets[id], elements)
       : new Float32Array(memory.buffer, arena.buckets[id], elements),
   );
+  const isFifoWith = (order: Order) => !usesPriority({ ...plan, order }) || shardingOf(plan.buckets) !== undefined;
+  let isFifo = isFifoWith(plan.order);
   return {
+    setOrder(order) {
+      isFifo = isFifoWith(order);
+    },
     outgoing: (bucket) => buffers[bucket]!,
     reduced: (bucket) => buffers[bucket]!,
     transfer: (bucket) => times.read(bucket),
     submit(bucket) {
       const route = routes[bucket]!;
-      const step = state.submit(bucket, route.by === 'channels' ? route.slices.length : 0) - 1;
+      const step = state.submit(bucket, route.by === 'channels' ? route.slices.length : 0, isFifo) - 1;
       if (route.by === 'computeThread') orFail(state, () => small.send(bucket, step));
     },
     await(bucket) {

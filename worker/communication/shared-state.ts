@@ -31,10 +31,10 @@ const threadWords = { moved: 0, peer: 1, bucket: 2 } as const;
 /**
  * The layout of each gradient bucket's words in the shared array. `submitted` and `done` count the bucket's submitted
  * and finished all-reduces. `left` counts the unfinished slices of the current all-reduce. `ticket` is the sequence
- * number of the latest `submit` call for the bucket.
+ * number of the latest `submit` call for the bucket, and `isFifo` is 1 if that call was made in FIFO order.
  */
-const wordsPerBucket = 4;
-const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
+const wordsPerBucket = 5;
+const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3, isFifo: 4 } as const;
 
 const firstThread = 8;
 const failureText = 4 * (firstThread + maxThreads * wordsPerThread);
@@ -86,11 +86,17 @@ export class SharedState {
     return Atomics.load(this.#words, this.#at(bucket, 'ticket'));
   }
 
+  /** Whether the bucket was last submitted in FIFO order. */
+  isFifo(bucket: number): boolean {
+    return Atomics.load(this.#words, this.#at(bucket, 'isFifo')) === 1;
+  }
+
   /**
    * Called by the compute thread when the local gradients of `bucket` are ready. The communication threads then reduce
    * the bucket in `parts` slices. Returns the bucket's step number.
    */
-  submit(bucket: number, parts: number): number {
+  submit(bucket: number, parts: number, isFifo = false): number {
+    Atomics.store(this.#words, this.#at(bucket, 'isFifo'), Number(isFifo));
     Atomics.store(this.#words, this.#at(bucket, 'left'), parts);
     Atomics.store(this.#words, this.#at(bucket, 'ticket'), Atomics.add(this.#words, words.tickets, 1));
     const step = Atomics.add(this.#words, this.#at(bucket, 'submitted'), 1) + 1;

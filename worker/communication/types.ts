@@ -117,9 +117,15 @@ export interface Ranks {
   ranksPerHost: number;
 }
 
+/** `Priority` sends first what the next forward pass needs first. `FIFO` sends gradients as they become ready. */
+export type Order = 'Priority' | 'FIFO';
+
 /** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
-  order: 'Priority' | 'FIFO';
+  /** The order in which training starts. */
+  order: Order;
+  /** Set if the ranks try both orders: the id of the bucket that sums their times. See schedule/order-trial.ts. */
+  trialBucket?: number | undefined;
   /** Set if the next step needs all gradients before it can update any weight, as with clipping by global norm. */
   awaitsAll?: boolean | undefined;
   /** The chunk size of a deterministic GPU run. Fixed chunks make NCCL sums reproducible. See schedule/launches.ts. */

@@ -263,6 +263,8 @@ function stepEventHandler(
         return telemetry.countCollectives(event.submissions);
       case 'recorded':
         return telemetry.recorded(event.recorded);
+      case 'orderChosen':
+        return telemetry.orderChosen(event.trial);
       case 'completions':
         return telemetry.generated(event);
       case 'validationReport':

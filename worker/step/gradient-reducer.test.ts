@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { AllReducePlan } from '../communication/types.ts';
+import type { AllReducePlan, Order } from '../communication/types.ts';
 import type { DeviceAllReduce, Engine } from '../engine/engine.ts';
 import type { Handle } from '../engine/tensor.ts';
 import { DeviceReducer, HostReducer } from './gradient-reducer.ts';
@@ -34,7 +34,7 @@ const constants = {
  * What the last of `passes` backward passes submits and launches, in 2²⁰ elements. Bucket 1 is ready first. Bucket 0
  * follows 2 s later on this rank, and 4 s later on the other.
  */
-function lastPass(passes: number, settings: Partial<AllReducePlan> = {}): string[] {
+function lastPass(passes: number, settings: Partial<AllReducePlan> = {}, orders: Record<number, Order> = {}): string[] {
   const parts = [{ variable: 0, first: 0, offset: 0, length: 0 }];
   const buckets = [mebi, 8 * mebi].map((elements, id) => {
     return { id, layer: id + 1, elements, parts, collective: 'nccl' as const, reason: '' };
@@ -52,6 +52,7 @@ function lastPass(passes: number, settings: Partial<AllReducePlan> = {}): string
   const reducer = new DeviceReducer(clock, allReduce as DeviceAllReduce, buckets, { plan, constants });
   for (let pass = 0; pass < passes; pass++) {
     log = [];
+    if (orders[pass] !== undefined) reducer.setOrder(orders[pass]!);
     for (const { id, elements } of buckets.toReversed()) {
       seconds += 2;
       log.push(`submit ${id}`);
@@ -77,6 +78,11 @@ describe('DeviceReducer', () => {
   it('keeps the order of submission with FIFO, and if the update needs all gradients', () => {
     assert.deepEqual(lastPass(9, { order: 'FIFO' }), asReady);
     assert.deepEqual(lastPass(9, { awaitsAll: true }), asReady);
+  });
+
+  it('sets the planned order aside for a trial, and takes it up again', () => {
+    assert.deepEqual(lastPass(9, {}, { 7: 'FIFO' }), asReady);
+    assert.deepEqual(lastPass(10, {}, { 7: 'FIFO', 9: 'Priority' }), lastPass(10));
   });
 
   it('launches the same fixed chunks before and after planning', () => {

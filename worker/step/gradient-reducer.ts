@@ -2,7 +2,13 @@ import type { AllReduce } from '../communication/all-reduce.ts';
 import { chunks } from '../communication/collective/chunks.ts';
 import { type Launch, linkInputs, planLaunches, usesPriority } from '../communication/schedule/launches.ts';
 import { monotonicMs, type Transfer } from '../communication/transfer-times.ts';
-import { type AllReducePlan, type Bucket, gradientBuckets, type LinkConstants } from '../communication/types.ts';
+import {
+  type AllReducePlan,
+  type Bucket,
+  gradientBuckets,
+  type LinkConstants,
+  type Order,
+} from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { allBuckets } from '../compile/plan-counts.ts';
 import type { DeviceAllReduce, Engine } from '../engine/engine.ts';
@@ -29,6 +35,8 @@ export interface GradientReducer {
   markReady(part: BucketRegion & { first: number }, gradient: Handle): void;
   /** Starts the asynchronous all-reduce of a complete bucket. */
   submit(bucket: number, isTimed?: boolean): void;
+  /** Changes the order of the all-reduces, in a job with a trial. All ranks must call it before the same step. */
+  setOrder(order: Order): void;
   /** Makes later kernels wait for the bucket's all-reduce. Throws AllReduceError. */
   await(bucket: number): void;
   /**
@@ -115,6 +123,10 @@ export class HostReducer implements GradientReducer {
     this.#allReduce.submit(bucket);
   }
 
+  setOrder(order: Order): void {
+    this.#allReduce.setOrder(order);
+  }
+
   await(bucket: number): void {
     this.#meter?.beginWait();
     this.#allReduce.await(bucket);
@@ -193,6 +205,8 @@ export class DeviceReducer implements GradientReducer {
   #passes = 0;
   #order: readonly Launch[] | undefined;
   #launched = 0;
+  /** Whether the planned order is set aside. */
+  #isFifo = false;
 
   constructor(
     engine: Pick<Engine, 'mark' | 'between' | 'clearMarks'>,
@@ -222,6 +236,10 @@ export class DeviceReducer implements GradientReducer {
     for (const launch of this.#takeLaunches(bucket)) this.#launch(launch, isTimed);
     if (this.#schedule !== undefined && this.#submitted.size === gradientBuckets(this.#buckets).length)
       this.#endPass(this.#schedule);
+  }
+
+  setOrder(order: Order): void {
+    this.#isFifo = order === 'FIFO';
   }
 
   await(bucket: number): void {
@@ -261,7 +279,7 @@ export class DeviceReducer implements GradientReducer {
       const isTimedPass = this.#order === undefined && this.#passes >= timedPasses.first;
       this.#submitted.set(bucket, isTimedPass ? this.clock.now() : undefined);
     }
-    if (this.#order === undefined) {
+    if (this.#order === undefined || this.#isFifo) {
       const { fixedChunkBytes } = this.#schedule?.plan ?? {};
       if (fixedChunkBytes === undefined || elements === 0) return [{ bucket, first: 0, elements }];
       const cut = chunks(0, elements, fixedChunkBytes / elementBytes);
@@ -312,6 +330,7 @@ export function loopback(buckets: readonly Bucket[]): AllReduce<Float32Array> {
   return {
     outgoing: (bucket) => slots[bucket] as Float32Array,
     submit: () => {},
+    setOrder: () => {},
     await: () => 0,
     reduced: (bucket) => slots[bucket] as Float32Array,
     transfer: () => undefined,

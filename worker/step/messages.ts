@@ -2,6 +2,7 @@ import type { WarningReason } from '@hayate/crds/warnings.ts';
 import type { StartupPhase } from '@hayate/crds/worker-config.ts';
 import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import type { TrialResult } from '../communication/schedule/order-trial.ts';
 import type { RecordedStep } from '../communication/timeline/recorded-step.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import type { Handle } from '../engine/tensor.ts';
@@ -53,6 +54,8 @@ export interface MicroBatchDone {
 export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
+  /** If set, the ranks try both orders of the all-reduce. See `AllReducePlan.trialBucket`. */
+  trialBucket?: number | undefined;
   /** The state to start from. Of a sharded tensor, it has only this rank's shard. See `stateLayout`. */
   state: TrainingState;
   /**
@@ -106,6 +109,7 @@ export type TrainingEvent =
   | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
   | { kind: 'phase'; phase: StartupPhase }
   | { kind: 'recorded'; recorded: RecordedStep }
+  | { kind: 'orderChosen'; trial: TrialResult }
   /** This rank's validation metrics. The training loop then waits for the outcome over all ranks. */
   | { kind: 'validationReport'; measured: ValidationReport }
   /** The text that was generated for the prompts in `validation.completions`. Only rank 0 sends this event. */

@@ -5,6 +5,8 @@ import { type RecordedTraining, StepRecorder } from './recorder.ts';
 export const firstRecordedStep = 10;
 
 export interface RecordingsOptions extends RecordedTraining {
+  /** If this returns true, no recording starts in the one-based `step`, and one that is due starts later. */
+  isPutOff?: (step: number) => boolean;
   onRecorded: (step: RecordedStep) => void;
 }
 
@@ -25,7 +27,8 @@ export class Recordings {
    * sends the gradients, and the first pass of the following step, which waits for them.
    */
   recorderOf(step: number, { isFirst, isLast } = { isFirst: true, isLast: true }): StepRecorder | undefined {
-    if (isLast && this.#current === undefined && step - this.#startStep >= this.#next) {
+    const isDue = step - this.#startStep >= this.#next && this.#options.isPutOff?.(step) !== true;
+    if (isLast && this.#current === undefined && isDue) {
       // Free the timestamps of any recording that the `ended` method has discarded. That method cannot free them
       // itself, because all-reduces may still be writing timestamps when it is called.
       this.#options.clock.clear();

@@ -8,7 +8,7 @@ import { passesOfStep } from '../memory/plan.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
 import { Constraints } from './constraints.ts';
 import { Deviations } from './deviations.ts';
-import type { Finished, RunRequest } from './messages.ts';
+import type { Finished, RunRequest, TrainingEvent } from './messages.ts';
 import { type MicroBatch, MicroBatchSource } from './micro-batches.ts';
 import { StepReader } from './readers.ts';
 import type { StepRecorder } from './recorder.ts';
@@ -18,6 +18,7 @@ import { type Moment, StepMeter } from './step-meter.ts';
 import { type InFlightPass, StepReporter } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
+import { TrialRunner } from './trial-runner.ts';
 import { openLedger, Weights } from './weights.ts';
 
 /** Tells whether validation, a checkpoint or a snapshot is due. It is called once per step, after its last pass. */
@@ -43,6 +44,7 @@ export class Trainer {
   readonly #skipper: StepSkipper | undefined;
   readonly #meter: StepMeter;
   readonly #reporter: StepReporter;
+  readonly #trial: TrialRunner | undefined;
   readonly #recordings: Recordings | undefined;
   /** Where the optimizer leaves the squared global gradient norm. Undefined if the engine does not report the norm. */
   readonly #squaredNorm: ValueId | undefined;
@@ -54,7 +56,7 @@ export class Trainer {
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
-    const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
+    const { training, reducer, state, rank, worldSize, steps, clock } = request;
     const { graph } = training;
     const { engine, seed } = training.request;
     const job = { worldSize, steps, microBatches: training.strategy.microBatches };
@@ -76,8 +78,13 @@ export class Trainer {
     if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
     this.#meter = new StepMeter(engine, clock);
     const deviations = new Deviations(graph, peakBytes(training), ledger);
+    this.#trial = openTrial(request);
+    const post = (event: TrainingEvent) => {
+      if (event.kind === 'step') this.#trial?.recordTime(event.step, event.seconds);
+      request.post(event);
+    };
     this.#reporter = new StepReporter({ training, reducer, weights, deviations, meter: this.#meter, post });
-    this.#recordings = openRecordings(request);
+    this.#recordings = openRecordings(request, this.#trial);
     this.#microBatches = new MicroBatchSource(request, this);
     this.#squaredNorm = graph.residents?.find(({ kind }) => kind === 'squaredNorm')?.value;
   }
@@ -110,6 +117,7 @@ export class Trainer {
     const { steps, checkpointEverySteps, hasPersistentCheckpoints, stopAfter } = this.#request;
     const step = this.#completedSteps + 1;
     this.#meter.beginStep();
+    this.#trial?.beginStep(step);
     const lastPass = await this.#runPasses();
     this.#completedSteps = step;
 
@@ -119,6 +127,7 @@ export class Trainer {
     const { shouldStop, shouldDrain } = due;
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain);
+    this.#trial?.endStep(step, shouldDrain);
     this.#endStep(lastPass, shouldDrain);
     return due;
   }
@@ -259,8 +268,23 @@ export class Trainer {
   }
 }
 
+function openTrial({ trialBucket, reducer, worldSize, state, steps, post }: RunRequest): TrialRunner | undefined {
+  if (trialBucket === undefined) return undefined;
+  return new TrialRunner({
+    reducer,
+    bucket: trialBucket,
+    worldSize,
+    startStep: state.step,
+    steps,
+    onResult: (trial) => post({ kind: 'orderChosen', trial }),
+  });
+}
+
 /** Sets up step profiling on rank 0 of a multi-rank job. Jobs that skip non-finite steps are not profiled. */
-function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
+function openRecordings(
+  { training, reducer, state, rank, worldSize, post }: RunRequest,
+  trial: TrialRunner | undefined,
+): Recordings | undefined {
   if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {
     graph: training.graph,
@@ -268,6 +292,8 @@ function openRecordings({ training, reducer, state, rank, worldSize, post }: Run
     recordedIds: recordedBuckets(training.buckets).map(({ id }) => id),
     isSharded: training.sharding.kind !== 'None',
     transferOf: (bucket: number) => reducer.transferOf(bucket),
+    // Recording slows a step down, and a timeline shows only one order.
+    isPutOff: (step: number) => trial?.isUndecidedIn(step) === true,
     onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
     clock: reducer.clock,
   };

@@ -87,6 +87,7 @@ const report = {
   mlflowRun: 'http://mlflow',
   straggler: { rank: 1, cause: 'data', delaySeconds: 1 },
   network: { name: 'Socket', nodes: 2, busBytesPerSecond: 1, advice: 'none' },
+  schedule: { order: 'FIFO', speedup: 0.9, source: 'Measured' },
   warnings: [{ reason: 'LongWarmup', message: 'long' }],
   outage: { service: 'Storage', message: 'no answer' },
   memory: { predictedBytes: 1, measuredBytes: 1 },

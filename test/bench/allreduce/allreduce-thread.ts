@@ -17,9 +17,7 @@ parentPort!.on('message', ({ command, shared }: ToThread) => {
     const allReduce = openAllReduce(shared);
     const { rank, plan } = shared;
     parentPort!.postMessage(
-      command.kind === 'steps'
-        ? steps(allReduce, plan, command.steps, rank, command.isLagging)
-        : time(allReduce, plan, command.repeats, rank),
+      command.kind === 'steps' ? steps(allReduce, command, rank) : time(allReduce, plan, command.repeats, rank),
     );
   } catch (error) {
     const { code, message, blamedRank } = error as { code: string; message: string; blamedRank?: number };
@@ -31,7 +29,9 @@ parentPort!.on('message', ({ command, shared }: ToThread) => {
  * Follows the access pattern of training: reads reduced gradients in ascending bucket order, then submits local
  * gradients in descending order, with no barrier between steps.
  */
-function steps(allReduce: AllReduce, plan: AllReducePlan, count: number, rank: number, isLagging = false): FromRank {
+function steps(allReduce: AllReduce, command: Extract<RankCommand, { kind: 'steps' }>, rank: number): FromRank {
+  const { plan, steps: count, isLagging = false, orders = [plan.order] } = command;
+  let submissions = 0;
   const digest = createHash('sha256');
   for (let step = 0; step <= count; step++) {
     for (const { id } of plan.buckets) {
@@ -42,6 +42,7 @@ function steps(allReduce: AllReduce, plan: AllReducePlan, count: number, rank: n
     for (const { id } of plan.buckets.toReversed()) {
       if (step === count) break;
       fillLocalGradient(allReduce.outgoing(id) as Float32Array, rank, step, id);
+      allReduce.setOrder(orders[submissions++ % orders.length]!);
       allReduce.submit(id);
       if (isLagging) allReduce.await(id);
     }

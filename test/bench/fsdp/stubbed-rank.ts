@@ -63,6 +63,7 @@ async function stubbedReducer({ buckets, request: { engine } }: CompiledTraining
     copyBack: () => {},
     submitValues: (bucket, values) => void counts.set(bucket, values.slice()),
     awaitValues: (bucket) => counts.get(bucket)!,
+    setOrder: () => {},
     check: () => {},
   };
 }

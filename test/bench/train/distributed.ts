@@ -35,6 +35,8 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   /** Of a node's link, as `communication.bandwidth`. */
   bitsPerSecond?: number;
   order?: AllReducePlan['order'];
+  /** Tries both orders, as a job without `communication.order` does. */
+  hasTrial?: boolean;
   /** Called after calibration, just before the first step. */
   onConnected?: () => void;
 }
@@ -174,6 +176,7 @@ async function build(
     ranksPerHost,
     constants,
     ...schedule,
+    hasTrial: options.hasTrial === true,
     device,
   });
   return { plan, constants, predictedPeakBytes, sharding, parameters, operations };

@@ -17,6 +17,7 @@ type Command<K extends RankCommand['kind']> = Extract<RankCommand, { kind: K }>;
 const failure = new FirstFailure();
 const done: { step: StepDone; reportedMs: number }[] = [];
 const recorded: TrainedRank['recorded'] = [];
+let trial: TrainedRank['trial'];
 let compute: ComputeLink | undefined;
 let built: BuildSummary | undefined;
 let warm: (Command<'warm-up'> & { finished: Promise<Finished> }) | undefined;
@@ -89,6 +90,7 @@ async function start({ plan, constants }: Command<'train' | 'warm-up'>, channels
 
 function onEvent(event: StepEvent): void {
   if (event.kind === 'recorded') recorded.push(event.recorded);
+  if (event.kind === 'orderChosen') trial = event.trial;
   if (event.kind !== 'step') return;
   done.push({ step: event, reportedMs: performance.now() });
   if (event.warning !== undefined) console.error(event.warning);
@@ -112,6 +114,7 @@ async function train(command: Command<'train'>, channels: Channels): Promise<Fro
     exposedSeconds: done.map(({ step }) => step.exposedSeconds),
     endedMs: endTimesMs(),
     recorded,
+    trial,
     loss,
     // Shards have no replica to compare with.
     weightsDigest: await digestWeights({ ...state, tensors: state.tensors.filter(({ shard }) => shard === undefined) }),

@@ -188,6 +188,13 @@ const checks: Record<string, Check | string> = {
     assert.equal(scrape.values(name).filter((rate) => rate > 0).length, podsOf(job) > 1 ? job.worldSize : 0),
   hayate_bus_bandwidth_bytes_per_second: (name, { scrape, job }) =>
     assert.equal(scrape.values(name).filter((rate) => rate > 0).length, job.worldSize > 1 ? job.worldSize : 0),
+  hayate_scheduled_all_reduce_speedup: (name, observed) => {
+    const { worldSize, sharding = 'None' } = observed.job;
+    if (worldSize === 1 || sharding !== 'None') return isAbsent(name, observed);
+    // The job clips its gradients, so it runs no trial, and the order gains nothing.
+    assert.deepEqual(observed.scrape.values(name), [1]);
+    assert.deepEqual(observed.scrape.values(name, { rank: 0, order: 'Priority', source: 'Predicted' }), [1]);
+  },
   hayate_step_lower_bound_seconds: (name, observed) => {
     if (!isRecorded(observed)) return isAbsent(name, observed);
     const [bound = 0, ...others] = observed.scrape.values(name);

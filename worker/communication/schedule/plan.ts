@@ -2,6 +2,7 @@ import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants, type 
 import { type AlgorithmSetting, candidates, chooseCollective } from './choose.ts';
 import { allReduceSeconds } from './cost.ts';
 import { fixedChunkBytes } from './launches.ts';
+import { trialBucket } from './order-trial.ts';
 import { computeThreadBytes, sliceBytesFor } from './routes.ts';
 
 /*
@@ -21,6 +22,8 @@ export interface AllReduceInputs {
   /** The measured latency and bandwidth. They must be equal on all ranks; see `mergeConstants` in calibrate.ts. */
   constants: LinkConstants;
   order: AllReducePlan['order'];
+  /** Adds a bucket for the trial of both orders. */
+  hasTrial?: boolean;
   algorithm: AlgorithmSetting;
   awaitsAll?: boolean | undefined;
   /** Defaults to `cpu`. With `gpu`, NCCL is used, and the algorithm, message size and thread settings are ignored. */
@@ -46,9 +49,16 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
 
 /** Plans the all-reduce. `inputs` must be equal on all ranks, so that every rank computes the same plan. */
 export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
-  const { buckets, worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
+  const { worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
+  const trial = inputs.hasTrial ? trialBucket(inputs.buckets.length) : undefined;
+  const buckets = trial ? [...inputs.buckets, trial] : inputs.buckets;
   const ranks = { worldSize, ranksPerHost: inputs.ranksPerHost ?? 1, chunkBytes };
-  const common = { ...ranks, order, ...(inputs.awaitsAll && { awaitsAll: true }) };
+  const common = {
+    ...ranks,
+    order,
+    ...(trial && { trialBucket: trial.id }),
+    ...(inputs.awaitsAll && { awaitsAll: true }),
+  };
   if (inputs.device === 'gpu') {
     const reason = 'NCCL chooses the algorithm by size and topology';
     return {

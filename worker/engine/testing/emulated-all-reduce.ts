@@ -49,6 +49,7 @@ export class EmulatedAllReduce {
       },
       reduced: (bucket) => outgoing[bucket] as Float32Array,
       transfer: () => undefined,
+      setOrder: () => {},
     };
   }
 

@@ -193,7 +193,11 @@ export interface PeerInfo {
     | string
     | undefined;
   /** Hash of the step's plan. Set on GPUs, which run its collectives while they connect. */
-  readonly planHash?: string | undefined;
+  readonly planHash?:
+    | string
+    | undefined;
+  /** The member's communication.order, or empty if that is unset. Absent if the member cannot try both orders. */
+  readonly order?: string | undefined;
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -1540,6 +1544,7 @@ function createBasePeerInfo(): PeerInfo {
     ncclHosts: [],
     node: undefined,
     planHash: undefined,
+    order: undefined,
   };
 }
 
@@ -1577,6 +1582,9 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     if (message.planHash !== undefined) {
       writer.uint32(90).string(message.planHash);
+    }
+    if (message.order !== undefined) {
+      writer.uint32(98).string(message.order);
     }
     return writer;
   },
@@ -1680,6 +1688,14 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.planHash = reader.string();
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.order = reader.string();
             continue;
           }
         }

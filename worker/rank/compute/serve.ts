@@ -23,7 +23,6 @@ import {
 import { forEvaluation } from '../../compile/evaluation-only.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
 import { warmupWarnings } from '../../compile/optimizer/learning-rate.ts';
-import { allBuckets } from '../../compile/plan-counts.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -320,9 +319,8 @@ class Compute {
     const base = this.#base!;
     base.close();
     const hasPeers = config.worldSize > 1;
-    const meter = hasPeers
-      ? new CollectiveMeter(training.request.engine.stalls, allBuckets(training).length)
-      : undefined;
+    const { plan } = allReduce.kind === 'host' ? allReduce.shared : allReduce;
+    const meter = hasPeers ? new CollectiveMeter(training.request.engine.stalls, plan.buckets.length) : undefined;
     if (meter !== undefined) this.#post({ kind: 'collectives', submissions: meter.submissions });
     const finished = await runTraining({
       training,
@@ -332,6 +330,7 @@ class Compute {
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step, meter),
+      trialBucket: plan.trialBucket,
       state: { ...state, frozen: [...(state.frozen ?? []), ...base.unused] },
       uploaded: base.uploaded,
       rank: config.rank,

@@ -9,6 +9,7 @@ import type { RunResult } from '../../checkpoint/result.ts';
 import { replicated } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, byteChunks, shardCount, totalBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { triesOrders } from '../../communication/schedule/order-trial.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import { computeSecondsOf, predictUpdate } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
@@ -31,6 +32,7 @@ import { readsBaseInEachPod } from '../weights/base-model.ts';
 import { type LoadedWeights, loadWeights } from '../weights/load.ts';
 import { describePlan, ownCheckpoint, resumedFrom } from '../weights/plan.ts';
 import type { PretrainedFiles } from '../weights/pretrained-files.ts';
+import { agreedOrder } from './agreed-order.ts';
 import type { Backend } from './backend.ts';
 import { requireDistinctBatches } from './distinct-batches.ts';
 
@@ -123,11 +125,14 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
 }
 
 /** Tells the other ranks this rank's address, device and snapshot. Resolves once all ranks have built the model. */
-async function meetRanks({ retained }: Attempt, { group, backend, build }: Parts): Promise<readonly PeerInfo[]> {
+async function meetRanks(
+  { config, retained }: Attempt,
+  { group, backend, build }: Parts,
+): Promise<readonly PeerInfo[]> {
   const offered = await retained.snapshots?.offer();
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
   const own = { ...backend.peerInfo, host: await group.host(), snapshot, shards: shardCount(build.layout) };
-  return await group.member.sharePeerInfo(own);
+  return await group.member.sharePeerInfo({ ...own, order: config.communication.order ?? '' });
 }
 
 /** Connects the ranks, measures their links, and plans the all-reduce for the measured speeds. */
@@ -140,10 +145,14 @@ async function connect(
   const { built, constants: measured } = await backend.connect(ranks);
   group.links.connected();
   const constants = await group.member.shareConstants(measured);
-  const { order, algorithm } = config.communication;
-  const { buckets, awaitsAll } = built;
+  const { algorithm } = config.communication;
+  const { deterministic } = config.training;
+  const { device } = backend;
+  const { buckets, awaitsAll, orderObstacle: obstacle } = built;
+  const statedOrder = agreedOrder(ranks, config.communication.order);
+  const hasTrial = triesOrders({ statedOrder, obstacle, device, deterministic });
   const { worldSize, processesPerWorker: ranksPerHost } = config;
-  const settings = { order, algorithm, deterministic: config.training.deterministic, device: backend.device };
+  const settings = { order: statedOrder ?? 'Priority', hasTrial, algorithm, deterministic, device };
   const plan = planAllReduce({ buckets, awaitsAll, worldSize, ranksPerHost, constants, ...settings });
   const allReduce = await backend.open(
     { ...plan, propagatesNonFinite: Boolean(config.training.maxSkippedSteps) },

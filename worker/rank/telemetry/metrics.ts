@@ -4,7 +4,7 @@ import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { partsOf } from '../../engine/device-memory.ts';
 import type { Times } from '../../step/step-meter.ts';
 import type { CompilationTotals } from './compilation.ts';
-import { limitsOf, memoryOf, type Run, sentBytesOf, throughputOf, workDoneBy } from './report.ts';
+import { limitsOf, memoryOf, orderSpeedupOf, type Run, sentBytesOf, throughputOf, workDoneBy } from './report.ts';
 
 export interface MetricsSource {
   /** Provides the namespace, job name and rank labels of every metric. */
@@ -195,6 +195,15 @@ function communicationMetrics(run: () => Run): Metric[] {
       () => {
         const { network } = run();
         return network && { [network.name]: network.busBytesPerSecond };
+      },
+    ),
+    labeled(
+      'hayate_scheduled_all_reduce_speedup',
+      'Time of a step in FIFO order, divided by its time with scheduled all-reduce. `source` is `Measured` after the trial of both orders, and otherwise `Predicted`. `order` is the order in use. Only on rank 0, and absent with one rank or with sharding.',
+      ['order', 'source'],
+      () => {
+        const { speedup, ...labels } = orderSpeedupOf(run()) ?? {};
+        return [[labels, speedup]];
       },
     ),
     unlabeled(

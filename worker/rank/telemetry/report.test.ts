@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { finalReport, type Run, withAdvice, withRecorded, workerReport } from './report.ts';
+import { describeSchedules } from '../../format.ts';
+import { finalReport, type Run, withAdvice, withRecorded, withTrial, workerReport } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -25,7 +26,7 @@ describe('the comparison of schedules in the final report', () => {
     trained: {},
     validations: [],
     recent: [{ seconds: 9, exposedSeconds: 3 }],
-    built: { layerGradients: [mib / 4], operations },
+    built: { layerGradients: [mib / 4], operations, sharding: 'None' },
     agreed: { plan, constants },
   } as unknown as Run;
   const predictedMs = (of: Run) =>
@@ -35,6 +36,24 @@ describe('the comparison of schedules in the final report', () => {
     assert.equal(predictedMs(run), 6000 + 1050);
     const intervals = (['backward', 'forward'] as const).map((kind) => ({ kind, layer: 1, startMs: 0, endMs: 1000 }));
     assert.equal(predictedMs(withRecorded(run, { step: 10, intervals, buckets: [] })), 2000 + 1050);
+  });
+
+  it('calls the speedup predicted until a trial has measured it', () => {
+    const predicted = { order: 'Priority', speedup: 1, source: 'Predicted' };
+    assert.deepEqual(workerReport(run).schedule, predicted);
+    assert.deepEqual(workerReport(withTrial(run, { order: 'Priority' })).schedule, predicted);
+    const tried = withTrial(run, { order: 'FIFO', measured: { prioritySeconds: 5, fifoSeconds: 4 } });
+    assert.deepEqual(workerReport(tried).schedule, { order: 'FIFO', speedup: 0.8, source: 'Measured' });
+    assert.equal(
+      describeSchedules(finalReport(tried, { seconds: 1 }).communication.schedule!),
+      'measured step: 4.00 s in FIFO order (chosen), 5.00 s with scheduled all-reduce; speedup over FIFO order: 0.80',
+    );
+  });
+
+  it('drops the recorded steps of the order that the trial has rejected', () => {
+    const record = (of: Run, step: number) => withRecorded(of, { step, intervals: [], buckets: [] });
+    const { timeline } = record(withTrial(record(run, 10), { order: 'FIFO' }), 54);
+    assert.deepEqual([timeline!.order, timeline!.steps.map(({ step }) => step)], ['FIFO', [54]]);
   });
 });
 

@@ -12,6 +12,7 @@ import {
 import type { RunResult } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
 import { compareSchedules } from '../../communication/schedule/comparison.ts';
+import type { TrialResult } from '../../communication/schedule/order-trial.ts';
 import { computeSecondsOf, scaled } from '../../communication/schedule/predict-step.ts';
 import { type DelayBreakdown, delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
 import {
@@ -55,6 +56,8 @@ export interface Run {
   built?: BuildSummary;
   /** The all-reduce plan and the network measurements that the ranks agreed on. Set after rendezvous. */
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
+  /** The step times from this attempt's trial of both orders. */
+  measuredOrders?: TrialResult['measured'];
   timeToFirstStep?: WorkerReport['timeToFirstStep'];
   weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
@@ -177,13 +180,22 @@ export function withAdvice(run: Run, communication: Pick<WorkerConfig['communica
   return { ...run, network: { ...link, ...advice }, ...(isOwn && { timeline: { ...timeline, ...advice } }) };
 }
 
+export function withTrial(run: Run, { order, measured }: TrialResult): Run {
+  const { agreed } = run;
+  return {
+    ...run,
+    ...(agreed && { agreed: { ...agreed, plan: { ...agreed.plan, order } } }),
+    measuredOrders: measured,
+  };
+}
+
 export function withRecorded(run: Run, step: RecordedStep): Run {
   const { agreed, built, rank, worldSize } = run;
   if (agreed === undefined || built === undefined) return run;
   const { constants } = agreed;
   const plan = gradientPlan(agreed.plan);
-  // If the timeline comes from an earlier attempt, drop its steps. They ran with a different all-reduce plan.
-  const before = run.timeline?.constants === constants ? run.timeline.steps : [];
+  // Drop the steps of an earlier attempt or of the other order. They ran with a different all-reduce plan.
+  const before = run.timeline?.constants === constants && run.timeline.order === plan.order ? run.timeline.steps : [];
   const gradientElementBytes = Math.min(4, ...plan.buckets.map(({ elementBytes = 4 }) => elementBytes));
   const timeline: Timeline = {
     rank,
@@ -290,7 +302,15 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
 }
 
 /** Predicts the step under each schedule, from the measured network and the measured time of the computation. */
-function scheduleOf({ rank, worldSize, built, agreed, timeline, recent }: Run): Pick<History, 'schedule'> {
+function scheduleOf({
+  rank,
+  worldSize,
+  built,
+  agreed,
+  timeline,
+  recent,
+  measuredOrders,
+}: Run): Pick<History, 'schedule'> {
   const computeSeconds = mean(recent.map(({ seconds, exposedSeconds }) => seconds - exposedSeconds));
   if (rank > 0 || worldSize === 1 || built === undefined || agreed === undefined || !computeSeconds) return {};
   const { operations, orderObstacle } = built;
@@ -299,7 +319,18 @@ function scheduleOf({ rank, worldSize, built, agreed, timeline, recent }: Run): 
   const measured = hasRecordedStep
     ? withMeasuredTimes(operations, timeline.steps)
     : scaled(operations, computeSeconds / computeSecondsOf(operations));
-  return { schedule: compareSchedules(measured, agreed.plan, agreed.constants, orderObstacle) };
+  const predicted = compareSchedules(measured, agreed.plan, agreed.constants, orderObstacle);
+  return { schedule: { ...predicted, ...(measuredOrders && { measured: measuredOrders }) } };
+}
+
+/** The speedup of scheduled all-reduce over FIFO order. Only rank 0 of an unsharded job with several ranks has one. */
+export function orderSpeedupOf(run: Run): WorkerReport['schedule'] {
+  const { schedule } = run.built?.sharding === 'None' ? scheduleOf(run) : {};
+  if (schedule === undefined) return undefined;
+  const { prioritySeconds, fifoSeconds = Number.NaN } = schedule.measured ?? schedule;
+  const speedup = fifoSeconds / prioritySeconds;
+  const source = schedule.measured === undefined ? 'Predicted' : 'Measured';
+  return isFinite(speedup) ? { order: schedule.order, speedup, source } : undefined;
 }
 
 /** The settings to show in reports. The parameters of a user's program are left out, since they may hold secrets. */
@@ -323,6 +354,7 @@ export function workerReport(run: Run): WorkerReport {
   const microBatches = run.built?.microBatches ?? 1;
   const limits = limitsOf(run);
   const memory = memoryOf(run);
+  const schedule = orderSpeedupOf(run);
   return {
     job: run.job,
     step: run.step,
@@ -350,6 +382,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.network && { network: run.network }),
     ...(run.warnings && { warnings: run.warnings }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
+    ...(schedule && { schedule }),
     ...(memory && { memory }),
     ...(run.built && { sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),

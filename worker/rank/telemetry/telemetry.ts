@@ -24,11 +24,12 @@ import {
   withValidation,
 } from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
+import type { TrialResult } from '../../communication/schedule/order-trial.ts';
 import type { RecordedStep } from '../../communication/timeline/recorded-step.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
-import { formatBytes } from '../../format.ts';
+import { describeTrial, formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -64,6 +65,7 @@ import {
   withPoint,
   withRecorded,
   withStep,
+  withTrial,
   workerReport,
 } from './report.ts';
 
@@ -420,6 +422,11 @@ export class Telemetry {
 
   recorded(step: RecordedStep): void {
     this.#run = withAdvice(withRecorded(this.#run, step), this.#context.config.communication);
+  }
+
+  orderChosen(trial: TrialResult): void {
+    this.#run = withTrial(this.#run, trial);
+    if (this.#run.rank === 0) this.#context.log.info(describeTrial(trial));
   }
 
   recordStraggler(straggler: Straggler | undefined): void {

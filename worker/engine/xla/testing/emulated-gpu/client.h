@@ -87,6 +87,7 @@ class Client {
       donor.is_donated = true;
       donor.memory = nullptr;
     }
+    Occupy(std::chrono::milliseconds(Setting("EMULATED_GPU_EXECUTION_MS", 0)));
     Gpu().Add(compute_, [=, scratch = temp.get()] {
       Poison(scratch, kernel->temp_bytes);
       if (Setting("EMULATED_GPU_COMPUTES", 1) == 1) return kernel->Run(parameters, results);
@@ -136,6 +137,14 @@ class Client {
       if (std::ranges::count(inputs, inputs[parameter]) > 1)
         fail("Attempt to donate a buffer which is used by the same call to Execute()");
     }
+  }
+
+  // Holds up the compute stream, but neither a core nor the other streams.
+  void Occupy(Clock::duration duration) {
+    if (duration.count() == 0) return;
+    const auto end = std::make_shared<Clock::time_point>();
+    Gpu().Add(compute_, [=] { *end = Clock::now() + duration; });
+    Gpu().Add(compute_, [] {}, [=] { return Clock::now() >= *end; });
   }
 
   static void Load(PJRT_LoadedExecutable& executable) {

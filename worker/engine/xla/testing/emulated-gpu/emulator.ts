@@ -33,10 +33,14 @@ const variables = {
   abortMs: 'EMULATED_NCCL_ABORT_MS',
   /** With 0, all results are zero, so that a large job takes neither the time nor the memory of the host. */
   computes: 'EMULATED_GPU_COMPUTES',
+  /** Each execution takes this much longer, without using a core. */
+  executionMs: 'EMULATED_GPU_EXECUTION_MS',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */
   ledger: 'EMULATED_GPU_LEDGER',
   /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. No collective takes more than 0.1 s. */
   bytesPerSecond: 'EMULATED_NCCL_BYTES_PER_SECOND',
+  /** A smaller all-reduce takes 1.5 times as long, so that a split bucket is slower than a whole one. */
+  ringBelowBytes: 'EMULATED_NCCL_RING_BELOW_BYTES',
   /** 1 lets the collectives of different communicators overlap. */
   concurrent: 'EMULATED_NCCL_CONCURRENT',
   /** The message with which NCCL fails to connect. */

@@ -190,7 +190,10 @@ class Group : public std::enable_shared_from_this<Group> {
     if (collective.kind == Kind::kAllReduce) sent_bytes *= 2;
     if (collective.kind == Kind::kAllToAll) sent_bytes /= 2;
     const std::chrono::duration<double> time(sent_bytes / bytes_per_second);
-    return std::chrono::duration_cast<Clock::duration>(std::min(time, kMaxTransferTime));
+    // NCCL picks its algorithm by size. Between two nodes, its ring sends 1.5 times as much as its tree.
+    const bool is_ring =
+        collective.kind == Kind::kAllReduce && collective.bytes() < Setting("EMULATED_NCCL_RING_BELOW_BYTES", 0);
+    return std::chrono::duration_cast<Clock::duration>(std::min(time, kMaxTransferTime) * (is_ring ? 1.5 : 1));
   }
 
   void Send(const Collective& collective, char* address) {
