@@ -1,8 +1,9 @@
 import { z } from 'zod';
 import { pairedSamples } from '../data/text/samples.ts';
 import { ignoreIndex } from '../data/text/sequence.ts';
-import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
+import type { Tensor, Tf } from '../engine/tf.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
@@ -41,6 +42,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     reference.trainable = false;
     policy.name = 'policy';
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
+    // Dropout would make the policy and the reference differ even when their weights are equal.
     await turnOffDropout([reference, policy]);
     const outputs = [reference, policy].map((model) => model.apply(inputs));
     return tf.model({ inputs, outputs: outputs as typeof inputs });
@@ -72,14 +74,6 @@ function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Te
   const isLabel = tf.cast(tf.oneHot(labels, logits[0].shape.at(-1)!), 'float32');
   const [reference, policy] = logits.map((each) => tf.sum(tf.mul(isLabel, tf.logSoftmax(each)), -1));
   return tf.sum(tf.mul(weights, tf.sub(policy!, reference!)), -1);
-}
-
-/** Turns dropout off, because it would make the policy and the reference differ even when their weights are equal. */
-async function turnOffDropout(models: readonly LayersModel[]): Promise<void> {
-  // The data threads load this module too, and would start more slowly if it imported TensorFlow.js.
-  const { layerTree } = await import('../engine/tfjs/layers/layer-tree.ts');
-  for (const { layer } of models.flatMap((model) => layerTree(model).nodes))
-    if (layer.getClassName() === 'Dropout') Object.assign(layer, { rate: 0 });
 }
 
 function withWeights(
