@@ -90,3 +90,16 @@ describe(`openPjrtClient ${device === 'gpu' ? '@gpu' : '@native'}`, function () 
     });
   }
 });
+
+describe('the CPU plugin @native', () => {
+  it('starts only as many threads for CPUs as PJRT_NPROC allows', () => {
+    const script = `import('${import.meta.resolve('./open.ts')}').then(({ openPjrtClient }) => {
+      openPjrtClient('cpu', process.env).compileSync('func.func @main() { return }', {});
+      const names = fs.globSync('/proc/self/task/*/comm').map((file) => fs.readFileSync(file, 'utf8'));
+      console.log(names.filter((name) => name.includes('XLAEigen')).length);
+    })`;
+    const threadsWith = (PJRT_NPROC: string) =>
+      Number(spawnSync(process.execPath, ['-e', script], { env: { ...process.env, PJRT_NPROC } }).stdout);
+    assert.deepEqual(['1', '3'].map(threadsWith), [1, 3]);
+  });
+});

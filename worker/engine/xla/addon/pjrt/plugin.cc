@@ -89,8 +89,12 @@ void Plugin::CreateClient(Pool pool) {
                                ClientOption("memory_fraction", PJRT_NamedValue_kFloat)};
   options[0].bool_value = pool.is_fixed;
   options[1].float_value = pool.memory_fraction;
-  client =
-      PJRT_CALL(*this, Client_Create, .create_options = options, .num_options = is_gpu ? std::size(options) : 0).client;
+  // The CPU plugin has four devices by default, and starts at least one thread for each, whatever PJRT_NPROC says.
+  PJRT_NamedValue one_device = ClientOption("cpu_device_count", PJRT_NamedValue_kInt64);
+  one_device.int64_value = 1;
+  client = PJRT_CALL(*this, Client_Create, .create_options = is_gpu ? options : &one_device,
+                     .num_options = is_gpu ? std::size(options) : 1)
+               .client;
   device = PJRT_CALL(*this, Client_AddressableDevices, .client = client).addressable_devices[0];
   static auto& probed = *new std::set<const PJRT_Api*>;
   if (is_gpu && !probed.contains(api)) Check(RegisterStreamProbe(FindExtension(api, PJRT_Extension_Type_FFI)));
