@@ -8,6 +8,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   checkpoint: () => import('./checkpoint/main.ts'),
   data: () => import('./data/main.ts'),
   'device-memory': () => import('./device-memory/main.ts'),
+  'dpo-memory': () => import('./dpo-memory.ts'),
   experts: () => import('./experts/main.ts'),
   'fine-tuning': () => import('./fine-tuning/main.ts'),
   fsdp: () => import('./fsdp/main.ts'),
