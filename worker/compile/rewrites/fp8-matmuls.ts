@@ -1,6 +1,6 @@
 import { fp8WordsPerRow } from '../../engine/fp8.ts';
 import { dequantizingKernels, isStack } from '../../engine/quantized-matrix.ts';
-import type { Graph, Node, ValueId } from '../../graph/graph.ts';
+import { type Graph, inputsOf, type Node, rootOf, type ValueId } from '../../graph/graph.ts';
 import { GraphEditor } from './graph-editor.ts';
 
 /** Whether a node dequantizes the weight of a projection that is multiplied in FP8. Experts are not. */
@@ -32,7 +32,23 @@ export function fp8MatMuls(graph: Graph, transposes: boolean): Graph {
     const inputs = { ...node.inputs, b: weight.inputs['x']!, ...(needsCopy && { transposed: copies.get(weight)! }) };
     editor.append({ ...node, kernel: 'Fp8MatMul', inputs, attrs: { ...node.attrs, shape } });
   }
-  return editor.finish();
+  return withSeparateAdapters(editor.finish());
+}
+
+/**
+ * Marks the matmuls whose result is added to an FP8 product, such as LoRA's. XLA would let cuBLASLt do that addition,
+ * and the FP8 product would then need a pass over memory only to be scaled. Now its reader scales it and adds.
+ */
+function withSeparateAdapters(graph: Graph): Graph {
+  const producers = new Map(graph.nodes.map((node) => [node.outputs[0], node]));
+  const adapters = new Set<Node | undefined>();
+  for (const sum of graph.nodes.filter(({ kernel }) => kernel === 'Add' || kernel === 'AddN')) {
+    const terms = inputsOf(sum).map((id) => producers.get(rootOf(graph, id)));
+    if (!terms.some((term) => term?.kernel === 'Fp8MatMul')) continue;
+    for (const term of terms) if (term?.kernel === 'BatchMatMul') adapters.add(term);
+  }
+  const separate = (node: Node): Node => ({ ...node, attrs: { ...node.attrs, isMaterialized: true } });
+  return { ...graph, nodes: graph.nodes.map((node) => (adapters.has(node) ? separate(node) : node)) };
 }
 
 /** If `node` multiplies rows by an FP8 projection, returns the node that dequantizes its weight. */

@@ -4,7 +4,9 @@ import { broadcast, broadcastShape, einsum, materialize, reshape, sizeOf, transp
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
-type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean; isFloat32?: boolean };
+type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean; isFloat32?: boolean;
+  /** Keeps XLA from merging the matmul with an addition that follows it. */
+ isMaterialized?: boolean };
 
 const minSwappedElements = 2 ** 18;
 
@@ -36,7 +38,8 @@ function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, 
       : einsum(`b${left},b${right}->bmn`, asBatch(a), asBatch(b), precision);
   // If possible, add the bias before reshaping. A reshape in between could keep XLA from fusing the bias into cuBLAS.
   const isPerColumn = [bias, preluActivationWeights].every((x) => x === undefined || x.shape.length <= 1);
-  return reshape(epilogue(isPerColumn ? product : reshape(product, shape), inputs, attrs), shape);
+  const result = epilogue(isPerColumn ? product : reshape(product, shape), inputs, attrs);
+  return reshape(attrs.isMaterialized ? materialize(result) : result, shape);
 }
 
 export const matmuls: Lowerings = { BatchMatMul: matMul, _FusedMatMul: matMul };
