@@ -28,26 +28,38 @@ describe('memoryOptionsOf', () => {
     assert.deepEqual(memoryOptionsOf({}, cpu, ranks), { budgetBytes: undefined });
   });
 
-  it('sizes the pool for the plan, or for a budget that the user has set', () => {
+  it('sizes the pool of convolutions for the plan, or for a budget that the user has set', () => {
     assert.deepEqual([reserve(8, poolOf(78.5)), reserve(8, poolOf(78.5), '16Gi')], [28, 20]);
   });
 
   it("gives AlexNet's estimate the 24 GiB with which it has trained on an H200, unless a limit is lower", () => {
-    const poolGibOf = (limitBytes: number | undefined) => {
+    const alexNetPoolGib = (limitBytes: number | undefined) => {
       const h200 = { ...gpu, memory: { totalBytes: 139 * gib, limitBytes } };
       return memoryOptionsOf({}, h200, { worldSize: 4, ranksPerPod: 2 }).reservePool!(7.2 * gib, convolutional) / gib;
     };
-    assert.ok(poolGibOf(undefined) >= 24);
+    assert.ok(alexNetPoolGib(undefined) >= 24);
     assert.ok(
-      poolGibOf(Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20) >= 24,
+      alexNetPoolGib(Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20) >= 24,
     );
-    assert.equal(poolGibOf(12 * gib), 12);
+    assert.equal(alexNetPoolGib(12 * gib), 12);
   });
 
   it('gives an estimate without convolutions an eighth and 2 GiB of headroom', () => {
     const h200 = { ...gpu, memory: { totalBytes: 139 * gib } };
     const { reservePool } = memoryOptionsOf({}, h200, { worldSize: 1, ranksPerPod: 1 });
     assert.equal(reservePool!(36.5 * gib, { autotuningBytes: 0, hasConvolutions: false }) / gib, 43.0625);
+  });
+
+  const poolGibOf = (memory: { budget?: string; headroom?: string }, peakGib: number) =>
+    memoryOptionsOf(memory, gpu, ranks).reservePool!(peakGib * gib) / gib;
+
+  it('gives a plan without convolutions the same pool with and without a budget', () => {
+    assert.deepEqual([poolGibOf({}, 32), poolGibOf({ budget: '44.5Gi' }, 32)], [38, 38]);
+  });
+
+  it("replaces the headroom with memory.headroom, up to the GPU's capacity", () => {
+    const pools = ['1Gi', '30Gi', '1Ti'].map((headroom) => poolGibOf({ headroom }, 32));
+    assert.deepEqual(pools, [33, 62, 72.25]);
   });
 
   it('fits a small job beside another process, also if its budget does not', () => {

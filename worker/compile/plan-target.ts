@@ -79,7 +79,7 @@ const minPoolBytes = 128 * 2 ** 20;
  * @param onReserved is called even if the pool is too small
  */
 export function memoryOptionsOf(
-  { budget }: { budget?: string | undefined },
+  { budget, headroom }: { budget?: string | undefined; headroom?: string | undefined },
   { memory }: PlanTarget,
   ranks: Ranks,
   pool?: MemoryPool,
@@ -94,11 +94,13 @@ export function memoryOptionsOf(
     { autotuningBytes = 0, hasConvolutions = false }: Partial<PoolNeeds> = {},
   ) => {
     const freeBytes = pool?.freeBytes();
-    // If the user has set a budget, reserve all of it, in case the plan's estimate is too low.
-    const planned: PlannedMemory =
-      requestedBytes === undefined
-        ? { bytes: peakBytes, omitsConvolutionWorkspaces: hasConvolutions }
-        : { bytes: budgetBytes, omitsConvolutionWorkspaces: false };
+    // The estimate for convolutions can be far too low. If the user has set a budget for them, reserve all of it.
+    const reservesBudget = hasConvolutions && requestedBytes !== undefined;
+    const planned: PlannedMemory = {
+      bytes: reservesBudget ? budgetBytes : peakBytes,
+      omitsConvolutionWorkspaces: hasConvolutions && !reservesBudget,
+      headroomBytes: parseQuantity(headroom),
+    };
     // Apply the rank's limit last. The limit caps only the pool, so the driver needs no spare memory within the limit.
     const capacityBytes = capacityOf({ totalBytes: memory.totalBytes }, ranks, freeBytes);
     const limitedBytes = Math.min(poolBytesOf(planned, capacityBytes, autotuningBytes), memory.limitBytes ?? Infinity);

@@ -311,7 +311,7 @@ describe('Planner', function () {
       const poolBytes = Math.floor(0.9 * peakBytes(await inPool(2 ** 33)));
       const planned = await inPool(poolBytes);
       assert.ok(peakBytes(planned) <= poolBytes);
-      assert.match(planned.notes.join(), /to fit the plan into its pool of .* \(memory\.budget sets a larger one\)/);
+      assert.match(planned.notes.join(), /to fit the plan into its pool of .* \(memory\.headroom sets a larger one\)/);
       await assert.rejects(inPool(2 ** 20), /the smallest plan needs .*, more than its pool of 1\.00 MiB/);
     });
   });

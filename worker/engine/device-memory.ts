@@ -107,11 +107,13 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
   return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
 }
 
-/** What a pool has to hold: the planner's estimate of the peak, or all of the job's `memory.budget`. */
+/** What a pool has to hold: the planner's estimate of the peak, or with convolutions all of `memory.budget`. */
 export interface PlannedMemory {
   bytes: number;
   /** True if `bytes` is the estimate for a model with convolutions, whose workspaces cuDNN chooses only later. */
   omitsConvolutionWorkspaces: boolean;
+  /** The job's `memory.headroom`, which replaces the default headroom. */
+  headroomBytes?: number | undefined;
 }
 
 /**
@@ -125,16 +127,16 @@ function maxHeadroomBytesOf({ bytes, omitsConvolutionWorkspaces }: PlannedMemory
 }
 
 /**
- * The size of XLA's memory pool: the planned memory plus headroom. The headroom takes at most half of the spare memory,
- * `capacityBytes - planned.bytes`. The other half stays outside the pool, in case the driver needs more than estimated.
+ * The size of XLA's memory pool: the planned memory plus headroom. The default headroom takes at most half of the spare
+ * memory, `capacityBytes - planned.bytes`. The rest stays outside the pool, in case the driver needs more than planned.
  * @param autotuningBytes the memory needed to autotune the plan's largest op. It is a lower bound for the pool's size.
  * It is not added to the peak, because the pool holds nothing else during compilation.
  */
 export function poolBytesOf(planned: PlannedMemory, capacityBytes: number, autotuningBytes = 0): number {
   if (planned.bytes >= capacityBytes) return capacityBytes;
-  const headroomBytes = Math.min(maxHeadroomBytesOf(planned), (capacityBytes - planned.bytes) / 2);
+  const { headroomBytes = Math.min(maxHeadroomBytesOf(planned), (capacityBytes - planned.bytes) / 2) } = planned;
   const usualBytes = Math.floor(planned.bytes + headroomBytes);
-  return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
+  return Math.min(Math.max(usualBytes, autotuningBytes), capacityBytes);
 }
 
 /** What to do if other processes hold too much of a GPU's memory. These may be ranks of Hayate, with their pools. */

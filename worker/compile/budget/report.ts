@@ -11,7 +11,7 @@ export interface Decision {
   chosen: Candidate;
 }
 
-const poolAdvice = 'which was sized for its estimate (memory.budget sets a larger one)';
+const poolAdvice = 'which was sized for its estimate (memory.headroom sets a larger one)';
 
 /** Returns a message that says which plan was chosen instead of the fastest plan, and why. */
 export function describeChoice(decision: Decision): string {
