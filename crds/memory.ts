@@ -4,15 +4,22 @@ import { z } from 'zod';
 export const shardingKinds = ['None', 'Optimizer', 'Hybrid', 'Full'] as const;
 export type ShardingKind = (typeof shardingKinds)[number];
 
+const size = z
+  .string()
+  .max(32)
+  .regex(/^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$/, 'must be a positive quantity such as 24Gi');
+
 export const memory = z
   .object({
-    budget: z
-      .string()
-      .max(32)
-      .regex(/^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$/, 'must be a positive quantity such as 24Gi')
+    budget: size
       .optional()
       .describe(
         'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
+      ),
+    headroom: size
+      .optional()
+      .describe(
+        "GPU memory that each rank reserves beyond its plan, as a quantity such as 8Gi. Raise it if XLA's allocator runs out of memory although the GPU has room. Defaults to 2Gi and an eighth of the plan, or to more for convolutions.",
       ),
     recycling: z
       .boolean()

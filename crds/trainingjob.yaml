@@ -525,6 +525,11 @@ spec:
                       description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
                       maxLength: 32
                       pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$
+                    headroom:
+                      type: string
+                      description: GPU memory that each rank reserves beyond its plan, as a quantity such as 8Gi. Raise it if XLA's allocator runs out of memory although the GPU has room. Defaults to 2Gi and an eighth of the plan, or to more for convolutions.
+                      maxLength: 32
+                      pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$
                     recycling:
                       type: boolean
                       description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.

@@ -39,7 +39,9 @@ describe('memoryOptionsOf', () => {
     };
     assert.ok(alexNetPoolGib(undefined) >= 24);
     assert.ok(
-      alexNetPoolGib(Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20) >= 24,
+      alexNetPoolGib(
+        Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20,
+      ) >= 24,
     );
     assert.equal(alexNetPoolGib(12 * gib), 12);
   });
