@@ -28,17 +28,16 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   if (target.compiler === undefined || sharding === 'None') return undefined;
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
   const smallest = (await search.smallest()).strategy;
-  const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
-  const kind = sharding === 'Auto' ? maxSharding : sharding;
   // Split the forward pass into as many segments as possible. If the model has repeated layers, keep the current number
   // of segments, because the segments are already short.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
-  const sharded =
-    smallest.sharding === kind
-      ? smallest
-      : { ...smallest, sharding: kind, regathered: 1, transposedCopies: 0, forwardSegments };
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
+    // Ask the other planner, because `communication.quantization` takes effect only with a second pod.
+    const maxSharding = other.request.quantizedBits === undefined ? 'Full' : 'Hybrid';
+    const kind = sharding === 'Auto' ? maxSharding : sharding;
+    const leanest = { sharding: kind, regathered: 1, transposedCopies: 0, forwardSegments };
+    const sharded = smallest.sharding === kind ? smallest : { ...smallest, ...leanest };
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
     // With more ranks, NCCL takes more memory and the budget shrinks. `smallestWorldSize` compares every peak with the
     // original budget, so add the lost bytes to the peak instead.

@@ -339,6 +339,12 @@ describe('Planner', function () {
       await adviceFor(2048, 2 ** 28, { quantization: 'nf4' }),
       'raise memory.budget, or lower sequenceLength',
     );
+    assert.equal(await adviceFor(8, 2 ** 27, { quantization: 'fp8' }), 'raise memory.budget, or set quantization: nf4');
+  });
+
+  it('refuses a job of one pod whose communication would be quantized on more pods', async () => {
+    const job = { budgetBytes: 2 ** 10, sharding: 'Auto', quantizedBits: 4, ranks: { worldSize: 1 } } as const;
+    await assert.rejects(plan(job), /no plan fits the memory budget/);
   });
 
   it('chooses Full across pods only if they share their storage, and otherwise says so', async () => {
