@@ -14,6 +14,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   fsdp: () => import('./fsdp/main.ts'),
   'large-weights': () => import('./large-weights/main.ts'),
   largest: () => import('./pytorch/largest.ts'),
+  'lora-quality': () => import('./lora-quality.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),
   membership: () => import('./membership.ts'),

@@ -1,4 +1,5 @@
 import { chooseMaxDocuments, planPacking } from '../../../worker/data/text/packing.ts';
+import type { Quantization } from '../../../worker/engine/quantized-matrix.ts';
 import { generator } from '../../../worker/engine/random.ts';
 
 /** What both frameworks train. `config` is a config.json, and the weights are random. */
@@ -7,7 +8,8 @@ export interface Case {
   sequenceLength: number;
   batchSize: number;
   loraRank?: number;
-  quantization?: 'nf4';
+  /** With `fp8`, the peers keep their weights in bfloat16. */
+  quantization?: Quantization;
   /** Otherwise each sample is one document. */
   isPacked: boolean;
   /** Makes Hayate separate documents by a mask, as on GPUs before Hopper. */
@@ -43,6 +45,7 @@ const chats = { sequenceLength: 2048, batchSize: 4, isPacked: true };
 export const cases: Readonly<Record<string, Case>> = {
   'llama-1b': { config: llama1b, ...chats },
   'llama-8b-lora': { config: llama8b, ...chats, loraRank: 16 },
+  'llama-8b-fp8': { config: llama8b, ...chats, loraRank: 16, quantization: 'fp8' },
   'qwen3-0.6b': { config: qwen3, ...chats },
   'qwen3-0.6b-masked': { config: qwen3, ...chats, isMasked: true },
   'llama-1b-16k': { config: llama1b, sequenceLength: 16_384, batchSize: 1, isPacked: false },
@@ -50,6 +53,7 @@ export const cases: Readonly<Record<string, Case>> = {
   'qwen3-moe-lora': { config: qwen3Moe, ...chats, loraRank: 16 },
   bert: { config: { model_type: 'bert' }, sequenceLength: 512, batchSize: 16, isPacked: false },
   tiny: { config: tiny, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },
+  'tiny-fp8': { config: tiny, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2, quantization: 'fp8' },
   'tiny-moe': { config: tinyMoe, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },
 };
 

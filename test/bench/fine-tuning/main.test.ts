@@ -32,6 +32,12 @@ describe('bench fine-tuning @native', function () {
     });
   });
 
+  it('refuses Unsloth for a case or a device that it does not have', async () => {
+    await assert.rejects(bench('--sides', 'unsloth'), { code: 2, stderr: /only with LoRA on Llama; leave tiny out/ });
+    const onCpu = bench('--sides', 'hayate,unsloth-checkpointing', '--cases', 'llama-8b-qlora');
+    await assert.rejects(onCpu, { code: 2, stderr: /Unsloth needs --device gpu/ });
+  });
+
   it('fails instead of measuring Hayate alone if every variant of the peer fails @long', async () => {
     const args = ['--attentions', 'unknown', '--python', transformersPython()];
     await assert.rejects(bench(...args), { stderr: /every variant of PyTorch failed/ });

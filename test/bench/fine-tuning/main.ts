@@ -1,4 +1,4 @@
-/** `npm run bench -- fine-tuning`: tokens per second and memory in Hayate, and in compiled transformers with PEFT. */
+/** `npm run bench -- fine-tuning`: tokens per second and memory in Hayate, compiled PEFT and Unsloth. */
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
@@ -12,12 +12,15 @@ import { type Case, cases, packedBatch } from './cases.ts';
 const options = {
   ...xlaGpuOptions,
   cases: { type: 'string', default: 'llama-1b,llama-8b-lora,qwen3-0.6b,llama-1b-16k,bert' },
-  /** Some of hayate, pytorch and checkpointing, which is PyTorch with activation checkpointing of every layer. */
+  /**
+   * Some of hayate, pytorch, checkpointing, unsloth and unsloth-checkpointing. `checkpointing` is PyTorch with
+   * activation checkpointing of every layer. Unsloth needs a GPU and the Python package unsloth.
+   */
   sides: { type: 'string', default: 'hayate,pytorch' },
-  /** Hayate's budget. Default: 0.8 times the memory of PyTorch's fastest variant. */
+  /** Hayate's budget. Default: 0.8 times the memory of the peers' fastest variant. */
   'memory-budget': { type: 'string' },
   attentions: { type: 'string', default: 'flex_attention,sdpa' },
-  /** The numbers of micro-batches per step that PyTorch tries, such as 1,2,4. Hayate chooses its own number. */
+  /** The numbers of micro-batches per step that the peers try, such as 1,2,4. Hayate chooses its own number. */
   'peer-micro-batches': { type: 'string', default: '1' },
   /** PyTorch computes the loss with Liger's fused kernel, which needs a GPU and the Python package liger-kernel. */
   'peer-liger': { type: 'boolean', default: false },
@@ -28,8 +31,11 @@ const options = {
 
 type Values = ReturnType<typeof parseArgs<{ options: typeof options }>>['values'];
 
-/** The settings of one run of PyTorch. */
+/** The settings of one run of a peer. */
 interface PeerVariant {
+  /** By default, the peer is compiled transformers with PEFT. */
+  isUnsloth?: true;
+  /** Unsloth chooses its own attention, and its results name it. */
   attention: string;
   microBatches: number;
   checkpointing: boolean;
@@ -54,12 +60,14 @@ interface Figures {
   allocatorReservedBytes: number | null;
 }
 
-/** PyTorch's results have the fields of their variant, and Hayate's result has a plan. */
+/** A peer's results have the fields of their variant, and Hayate's result has a plan. */
 export interface Result extends Figures, Partial<PeerVariant> {
   case: string;
   tokensPerStep: number;
   plan?: Plan;
 }
+
+const unslothSides = ['unsloth', 'unsloth-checkpointing'];
 
 const pathOf = (file: string) => fileURLToPath(new URL(file, import.meta.url));
 
@@ -72,24 +80,23 @@ function resultsOf(program: string, args: readonly string[]): readonly unknown[]
 export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options });
   const { device, precision, 'memory-budget': budget } = values;
-  const common = flags({ device, precision, steps: integerOption('steps', values.steps, 1, 1000) });
+  const steps = integerOption('steps', values.steps, 1, 1000);
+  const common = flags({ device, precision, steps });
   const givenBudgetBytes = budget === undefined ? undefined : bytesOption('memory-budget', budget);
-  const sides = sidesOption(values.sides);
+  const sides = sidesOption(values.sides, unslothSides);
   const variants = peerVariants(sides, values);
   // Check all cases before the first one runs, because a case takes minutes.
-  const chosenCases = values.cases.split(',').map((name) => ({ name, chosen: checkedCase(name, variants, device) }));
+  const chosenCases = values.cases.split(',').map((name) => ({ name, chosen: checkedCase(name, variants, values) }));
   const results: Result[] = [];
   for (const { name, chosen } of chosenCases) {
     const { documents, padding } = packedBatch(chosen);
     const tokensPerStep = documents.flat().reduce((sum, length) => sum + length, 0);
     console.log(`${name}: ${documents.flat().length} documents per step, ${formatPercent(padding)} padding`);
 
-    const peerArgs = flags({ case: JSON.stringify({ ...chosen, documents }), variants: JSON.stringify(variants) });
-    const peerCommand = [pathOf('../pytorch/fine_tuning.py'), ...common, ...peerArgs];
-    const peers = variants.length === 0 ? [] : (resultsOf(values.python, peerCommand) as (PeerVariant & Figures)[]);
+    const peers = measurePeers({ ...chosen, documents }, variants, values);
     for (const peer of peers) {
       results.push({ case: name, tokensPerStep, ...peer });
-      console.log(`  PyTorch, ${describeVariant(peer)}: ${describeFigures(peer, tokensPerStep)}`);
+      console.log(`  ${describeVariant(peer)}: ${describeFigures(peer, tokensPerStep)}`);
     }
     if (!sides.includes('hayate')) continue;
 
@@ -106,13 +113,31 @@ export async function run(argv: string[]): Promise<void> {
   console.log(JSON.stringify({ bench: 'fine-tuning', settings: values, machine, results }));
 }
 
-/** Combines each of PyTorch's sides with each attention and each number of micro-batches. */
+/** Unsloth needs a process of its own, and loads its model either with or without activation checkpointing. */
+function measurePeers(peerCase: object, variants: readonly PeerVariant[], values: Values): (PeerVariant & Figures)[] {
+  const { device, precision, steps, python } = values;
+  const byProcess = Map.groupBy(variants, ({ isUnsloth, checkpointing }) => isUnsloth && `unsloth ${checkpointing}`);
+  return [...byProcess.values()].flatMap((group) => {
+    const script = group[0]!.isUnsloth
+      ? [pathOf('../pytorch/unsloth_fine_tuning.py')]
+      : [pathOf('../pytorch/fine_tuning.py'), ...flags({ device, precision })];
+    const args = flags({ steps, case: JSON.stringify(peerCase), variants: JSON.stringify(group) });
+    return resultsOf(python, [...script, ...args]) as (PeerVariant & Figures)[];
+  });
+}
+
+/** Combines each of the peers' sides with each attention and each number of micro-batches. */
 function peerVariants(sides: readonly string[], values: Values): PeerVariant[] {
   const counts = values['peer-micro-batches']
     .split(',')
     .map((text) => integerOption('peer-micro-batches', text, 1, 64));
   const variants: PeerVariant[] = [];
   for (const side of sides.filter((each) => each !== 'hayate')) {
+    if (unslothSides.includes(side)) {
+      const own = { isUnsloth: true, attention: 'own', checkpointing: side !== 'unsloth', liger: false } as const;
+      variants.push(...counts.map((microBatches) => ({ ...own, microBatches })));
+      continue;
+    }
     for (const attention of values.attentions.split(',')) {
       for (const microBatches of counts)
         variants.push({
@@ -126,13 +151,17 @@ function peerVariants(sides: readonly string[], values: Values): PeerVariant[] {
   return variants;
 }
 
-/** @throws RangeError if the case is unknown, or if PyTorch cannot run it in one of the variants. */
-function checkedCase(name: string, variants: readonly PeerVariant[], device: string): Case {
+/** @throws RangeError if the case is unknown, or if a peer cannot run it in one of the variants. */
+function checkedCase(name: string, variants: readonly PeerVariant[], { device, precision }: Values): Case {
   const chosen = cases[name];
   if (chosen === undefined) throw new RangeError(`--cases ${name}: expected some of ${Object.keys(cases).join()}`);
-  for (const { microBatches, liger } of variants) {
-    if (chosen.quantization !== undefined)
-      throw new RangeError(`${name} is measured only in Hayate; add --sides hayate --memory-budget 12Gi`);
+  for (const { isUnsloth, microBatches, liger } of variants) {
+    if (chosen.quantization === 'nf4' && !isUnsloth)
+      throw new RangeError(`${name} is not measured in PEFT; add --sides hayate or --sides hayate,unsloth`);
+    if (isUnsloth && (chosen.loraRank === undefined || chosen.config['model_type'] !== 'llama'))
+      throw new RangeError(`Unsloth is measured only with LoRA on Llama; leave ${name} out of --cases`);
+    if (isUnsloth && (device !== 'gpu' || precision !== 'bfloat16'))
+      throw new RangeError('Unsloth needs --device gpu and --precision bfloat16');
     if (chosen.batchSize % microBatches !== 0)
       throw new RangeError(`--peer-micro-batches ${microBatches}: must divide ${name}'s batch of ${chosen.batchSize}`);
     if (liger && chosen.config['model_type'] === 'bert')
@@ -155,8 +184,8 @@ function measureHayate(chosen: Case, budgetBytes: number | null, common: readonl
   return { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, plan: { budgetBytes, strategy, notes } };
 }
 
-function describeVariant({ attention, microBatches, checkpointing, liger }: PeerVariant): string {
-  const parts = [attention];
+function describeVariant({ isUnsloth, attention, microBatches, checkpointing, liger }: PeerVariant): string {
+  const parts = [isUnsloth ? 'Unsloth' : 'PyTorch', attention];
   if (microBatches > 1) parts.push(`${microBatches} micro-batches`);
   if (checkpointing) parts.push('activation checkpointing');
   if (liger) parts.push('Liger');

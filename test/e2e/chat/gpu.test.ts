@@ -82,6 +82,8 @@ describe('the chat example with a small random model @gpu', function () {
     ['lora', {}],
     ['qlora', { 'spec.training.parameters.quantization': 'nf4' }],
     ['sharded-qlora', { 'spec.training.parameters.quantization': 'nf4', 'spec.memory.sharding': 'Full' }],
+    ['fp8', { 'spec.training.parameters.quantization': 'fp8' }],
+    ['sharded-fp8', { 'spec.training.parameters.quantization': 'fp8', 'spec.memory.sharding': 'Full' }],
   ] as const)
     it(`trains with ${method} on two workers in bfloat16 like on one in float32, and can be merged`, async () => {
       const actual = await run(method, { ...changes, 'spec.training.precision': 'BFloat16' });

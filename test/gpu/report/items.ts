@@ -33,6 +33,12 @@ const bench = (name: string, args: string, minMemoryGiB: number, dryRun?: string
   ...needs,
 });
 
+/** A case of `bench fine-tuning` without a peer. */
+const ownRun = (name: string, benchCase: string, budget: string, minMemoryGiB: number): Item =>
+  bench(name, `fine-tuning --cases ${benchCase} --sides hayate --memory-budget ${budget}`, minMemoryGiB, '', {
+    imports: [],
+  });
+
 const peft = { imports: ['torch', 'transformers', 'peft'] };
 const tinyGpt = '{"layers":1,"heads":2,"hiddenSize":32,"sequenceLength":32,"vocabularySize":256}';
 const tinyLlama = '{"size":"tiny","vocabularySize":64,"sequenceLength":16}';
@@ -85,7 +91,9 @@ const passedTests: readonly Item[] = [
   tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
 ];
 
-const claimed = [fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
+const fp8Tests = tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420);
+
+const claimed = [fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
   'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
 );
 
@@ -94,6 +102,16 @@ export const items: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
   bench('device-memory', 'device-memory', 39, '', { imports: [] }),
   // These items have failed in a report of this version, or their checks have changed.
+  fp8Tests,
+  bench(
+    'llama-8b-fp8',
+    'fine-tuning --cases llama-8b-fp8 --attentions flex_attention --peer-micro-batches 1,2 --memory-budget 45560Mi',
+    70,
+    'fine-tuning --cases tiny-fp8 --attentions sdpa --steps 2',
+    peft,
+  ),
+  ownRun('llama-8b-fp8-one-copy', 'llama-8b-fp8', '11Gi', 16),
+  ownRun('llama-8b-pool', 'llama-8b-lora', '45560Mi', 70),
   fiveKills,
   bench(
     'ddp-alexnet',
@@ -154,9 +172,16 @@ export const items: readonly Item[] = [
     peft,
   ),
   bench('llama-8b-lora', 'fine-tuning --cases llama-8b-lora', 70, '', peft),
-  bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --sides hayate --memory-budget 12Gi', 16, '', {
-    imports: [],
-  }),
+  ownRun('llama-8b-qlora', 'llama-8b-qlora', '12Gi', 16),
+  bench(
+    'unsloth',
+    'fine-tuning --cases llama-8b-lora --sides hayate,unsloth --peer-micro-batches 1,2 --memory-budget 45560Mi',
+    70,
+    '',
+    {
+      imports: [...peft.imports, 'unsloth'],
+    },
+  ),
 ];
 
 /** Matches the full titles of an item's tests. */

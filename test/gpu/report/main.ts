@@ -108,6 +108,6 @@ function pythonModules(): Record<string, string> {
   const script = `import importlib.metadata as m
 for each in m.distributions(): print(each.name, each.version)`;
   const { stdout } = spawnSync(python, ['-c', script], { encoding: 'utf8' });
-  const found = (stdout ?? '').matchAll(/^(torch|transformers|peft) (.*)/gm);
+  const found = (stdout ?? '').matchAll(/^(torch|transformers|peft|unsloth) (.*)/gm);
   return Object.fromEntries([...found].map(([, name, version]) => [name, version]));
 }

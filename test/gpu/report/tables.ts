@@ -27,6 +27,7 @@ export const features: Readonly<Record<string, Feature>> = {
   'packed and sliding-window attention': { one: ['attention'] },
   'attention of gpt-oss and GLM-4.7-Flash': { one: ['sinks-and-latent'] },
   'LoRA and QLoRA': { one: ['lora'] },
+  'LoRA in FP8': { one: ['fp8'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
   "starting from another job's model": { ranOnceIn: 'published-weights.txt' },
   'fine-tuning published weights': { ranOnceIn: 'published-weights.txt' },
