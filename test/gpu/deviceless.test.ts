@@ -1,13 +1,16 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
+import { globSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { env } from 'node:process';
 import { promisify } from 'node:util';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { parameterCount, planTraining } from '../../worker/compile/build.ts';
-import { estimatedTarget, type PlanTarget } from '../../worker/compile/plan-target.ts';
+import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { attentionFallback } from '../../worker/engine/attention-choice.ts';
 import { gpuModels } from '../../worker/engine/gpu-models.ts';
+import { elementsOf } from '../../worker/engine/tensor.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { formatBytes } from '../../worker/format.ts';
@@ -19,7 +22,9 @@ import {
   programWithHead,
   tinyLlama,
 } from '../../worker/models/hugging-face/testing/output-heads.ts';
-import { defineTraining } from '../../worker/program/define.ts';
+import { defineTraining, type TrainingProgram } from '../../worker/program/define.ts';
+import { cases } from '../bench/fine-tuning/cases.ts';
+import benchProgram from '../bench/fine-tuning/program.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
 import { assertFitsItsPool, largeJobs, planExample } from './examples.ts';
 
@@ -107,7 +112,12 @@ const headSize256 = ['gemma3_text', 'qwen3_5_text', 'qwen3_5_moe_text', 'qwen3_n
 const unfused: Readonly<Record<string, string[]>> = { a100: [...headSize256, ...headSize512], h100: headSize512 };
 
 const lora = { rank: 16, targetModules: 'all-linear' } as const;
-const methods = { 'full training': {}, LoRA: { lora }, QLoRA: { lora, quantization: 'nf4' } } as const;
+const methods = {
+  'full training': {},
+  LoRA: { lora },
+  QLoRA: { lora, quantization: 'nf4' },
+  FP8: { lora, quantization: 'fp8' },
+} as const;
 const shardings = {
   None: { sharding: 'None' },
   Optimizer: { sharding: 'Optimizer' },
@@ -146,6 +156,8 @@ const withConfig = (config: object) => [
 ];
 const small = withConfig({ num_hidden_layers: 1, hidden_size: 256, intermediate_size: 512, vocab_size: 1024 });
 
+const withFp8 = ['training.parameters.lora={"targetModules":"all-linear"}', 'training.parameters.quantization=fp8'];
+
 describe('hayate plan --gpu without the plugin', () => {
   const bare = { PATH: env['PATH'], NODE_COMPILE_CACHE: env['NODE_COMPILE_CACHE'], XDG_CACHE_HOME: '/nonexistent' };
 
@@ -166,11 +178,60 @@ describe('hayate plan --gpu without the plugin', () => {
     assert.ok(Number(/memory +(\S+) GiB predicted peak/.exec(stdout)?.[1]) <= 40, stdout);
   }).timeout(600_000);
 
+  for (const [gpu, budget, expected] of [
+    ['h200', '40Gi', /plan two FP8 copies, no recomputation/],
+    ['h200', '3800Mi', /plan one FP8 copy, /],
+    ['a100', '40Gi', /fp8 saves memory but no time, because this GPU cannot multiply in FP8/],
+  ] as const)
+    it(`says how FP8 runs on an ${gpu} with a budget of ${budget} @slow`, async () => {
+      const job = withConfig({ num_hidden_layers: 16, vocab_size: 1024 });
+      const short = 'training.parameters.sequenceLength=256';
+      const { stdout } = await plan(
+        bare,
+        `--verbose --gpu ${gpu}`,
+        ...job,
+        ...withFp8,
+        short,
+        `memory.budget=${budget}`,
+      );
+      assert.match(stdout.replace(/\s+/g, ' '), expected);
+    });
+
   it('lists the known GPUs for an unknown one', async () => {
     await assert.rejects(plan(bare, '--gpu h300'), {
       code: 2,
       stderr: /'h300' is invalid. Expected one of l4, .* h100, /,
     });
+  });
+});
+
+describe('the pool of LoRA on Llama 8B on an H200 @slow', function () {
+  this.timeout(600_000);
+  const target = estimatedTarget(
+    settings,
+    true,
+    gpuModels.find(({ name }) => name === 'h200'),
+  );
+  const ranks = { worldSize: 1, ranksPerPod: 1 };
+  const parameters = cases['llama-8b-lora']!;
+  const request = {
+    program: benchProgram as TrainingProgram,
+    parameters,
+    batchSize: 4,
+    seed: 0,
+    recycling: true,
+    ranks,
+    singleRank: true,
+  };
+  const accountWith = async (budget: string | undefined) =>
+    (await planTraining({ ...request, ...memoryOptionsOf({ budget }, target, ranks) }, target)).memoryAccount!;
+
+  it("follows the plan under a budget, and shrinks with the plan under the budget of the operator's retry", async () => {
+    const first = await accountWith('44.5Gi');
+    assert.ok(first.poolBytes <= 41 * 2 ** 30, formatBytes(first.poolBytes));
+    const retry = await accountWith(`${Math.floor((0.85 * first.peakBytes) / 2 ** 20)}Mi`);
+    assert.ok(retry.poolBytes < 0.87 * first.poolBytes, formatBytes(retry.poolBytes));
+    assert.ok(retry.poolBytes / retry.peakBytes > first.poolBytes / first.peakBytes, 'the retry has less headroom');
   });
 });
 
@@ -197,6 +258,8 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         for (const [sharding, communication] of Object.entries(shardings)) {
           // LoRA adapts linear layers, and a ResNet has none.
           if (type === 'resnet' && method !== 'full training') continue;
+          // FP8's kernels are the same with each sharding, except that they read gathered weights.
+          if (method === 'FP8' && sharding !== 'None' && sharding !== 'Full') continue;
           const title = `${type} with ${method} and ${sharding} for ${gpu.name}`;
           it(`needs no more than the estimate: ${title}${tags.get(title) ?? ' @long'}`, async () => {
             const program = defineTraining({
@@ -232,6 +295,36 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         const ratio = (await bytesOf(head, lossChunks)) / (await bytesOf('a frozen head', lossChunks));
         assert.ok(ratio < 1.15, `${ratio} times the memory with ${lossChunks} chunks`);
       }
+    });
+
+  for (const [copies, budget] of [
+    ['one FP8 copy', '420Mi'],
+    ['two FP8 copies', '40Gi'],
+  ])
+    it(`calls cuBLASLt in FP8 for each projection in both passes, and never widens a weight: ${copies}`, async () => {
+      using dumps = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-fp8-'));
+      const config = { num_hidden_layers: 1, hidden_size: 4096, intermediate_size: 12_288, vocab_size: 64 };
+      const job = [
+        ...withConfig(config),
+        ...withFp8,
+        'training.parameters.sequenceLength=32',
+        `memory.budget=${budget}`,
+      ];
+      const dumping = { ...withPlugin, XLA_FLAGS: `--xla_dump_to=${dumps.path}` };
+      const { stdout } = await plan(dumping, '--gpu h200', ...job, 'training.parameters.validationSplit=0');
+      assert.ok(stdout.includes(`${copies}, `), stdout);
+      const modules = globSync(`${dumps.path}/*after_optimizations.txt`).map((file) => readFileSync(file, 'utf8'));
+      const widthsOf = (hlo: string) =>
+        Array.from(hlo.matchAll(/= \(bf16\[32,(\d+)\].*"__cublas\$lt\$matmul\$f8"/g), ([, width]) => Number(width));
+      const forward = { qkv: 6144, o: 4096, gate: 12_288, up: 12_288, down: 4096 };
+      // Nothing before the only layer is trained, so the input of qkv needs no gradient.
+      const backward = { o: 4096, gate: 4096, up: 4096, down: 12_288 };
+      // XLA may merge the calls of gate and up, so compare the sums.
+      const sum = (widths: number[]) => widths.reduce((total, width) => total + width, 0);
+      assert.equal(sum(modules.flatMap(widthsOf)), sum([forward, backward].flatMap(Object.values)));
+      const wide = modules.flatMap((hlo) => [...hlo.matchAll(/\b(?:bf16|f16|f32)\[([\d,]+)\]/g)]);
+      const largest = Math.max(...new Set(wide.map(([, shape]) => elementsOf(shape!.split(',').map(Number)))));
+      assert.ok(largest < 4096 * 4096, `a wide tensor has ${largest} elements, which is as many as a weight`);
     });
 
   for (const [title, job] of Object.entries(largeJobs))

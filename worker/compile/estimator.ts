@@ -12,6 +12,7 @@ import { secondsOfKernels } from './machine.ts';
 import type { PlanBuilder } from './plan-builder.ts';
 import { type OrderedStep, plannedSharding } from './plan-step.ts';
 import { estimatedBytes } from './plan-target.ts';
+import { isFp8Projection } from './rewrites/fp8-matmuls.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
@@ -51,7 +52,7 @@ export class Estimator {
   async estimate(strategy: Strategy): Promise<Estimate | undefined> {
     const samples = await this.#samplesOf(strategy);
     if (samples === undefined) return undefined;
-    const { machine, request } = this.#builder;
+    const { machine, request, traces } = this.#builder;
     request.onEstimate?.();
     const total = (figureOf: (sample: Sample) => number) => weightedSum(samples, figureOf);
     const deviceBytes = withAllocatorMargin(peakOf(samples), machine.device);
@@ -64,6 +65,7 @@ export class Estimator {
       needsSharedStorage: strategy.sharding === 'Full' && machine.worldSize > machine.ranksPerPod,
       ...timeOfUpdate(updatesOf(samples), machine),
       recomputedFraction: total((sample) => sample.recomputedSeconds) / total((sample) => sample.forwardSeconds),
+      ...(request.multipliesFp8 && traces.training.graph.nodes.some(isFp8Projection) && { multipliesFp8: true }),
     };
   }
 

@@ -1,14 +1,18 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import * as fc from 'fast-check';
 import type { TrainingState } from '../../../worker/checkpoint/state.ts';
 import type { EngineName } from '../../../worker/engine/engine.ts';
+import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
 import { aggregateMetrics } from '../../../worker/membership/aggregate.ts';
+import { fixture, relativeError, start } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import type { OptimizerOptions } from '../../../worker/program/define.ts';
 import { programSpecs } from './programs.ts';
 import type { Job, RankResult } from './rank-thread.ts';
+import { fp8Model } from './sharded-program.ts';
 
 const threads: Worker[] = [];
 let jobs = 0;
@@ -267,6 +271,45 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
       for (const key of ['losses', 'weights'] as const) assertClose(sharded[key], whole[key], 1e-3);
       assert.deepEqual(sharded.warnings, []);
     });
+
+    const fp8Jobs: Record<string, Partial<Job>> = {
+      'one rank': {},
+      'one rank with two copies and recomputation': {
+        step: { transposedCopies: 1, forwardSegments: 2, recomputation: 7 },
+      },
+      'three sharded ranks': shardings.Full,
+      'three ranks with two copies of some layers': {
+        worldSize: 3,
+        step: { sharding: 'Optimizer', forwardSegments: 3, transposedCopies: 0.5 },
+      },
+    };
+    for (const [title, ranks] of Object.entries(fp8Jobs))
+      it(`gives the loss and the gradients of PyTorch with FP8 on ${title}`, async () => {
+        const expected = JSON.parse(readFileSync(fixture('fp8.json'), 'utf8'));
+        const engine = await openTestEngine('xla', { device: 'cpu' });
+        const { training, state } = await start(fp8Model, engine, {}, { batchSize: 3 }).finally(() => engine.dispose());
+        const sines = (data: Float32Array) => data.map((_, at) => 0.1 * Math.sin(at));
+        const initial = { ...state, tensors: state.tensors.map((each) => ({ ...each, data: sines(each.data) })) };
+        const result = await train({
+          program: 'fp8Model',
+          samples: 3,
+          updates: 1,
+          engine: 'xla',
+          state: initial,
+          ...ranks,
+        });
+        assertClose(result.losses, [expected.loss], 1e-6);
+        assert.equal(result.state.tensors.length, Object.keys(expected.gradients).length);
+        for (const { name, data } of result.state.tensors) {
+          const { keys } = training.model.pretrained!.weights.find((mapping) => mapping.name === name)!;
+          const gradient = sines(data).map((before, at) => before - data[at]!);
+          const error = relativeError(gradient, Float32Array.from(expected.gradients[keys[0]!]));
+          assert.ok(error < 1e-4, `the gradient of ${name} is off by ${error}`);
+        }
+        const shardedKernels = result.shardedWeights.filter((name) => name.endsWith('kernel'));
+        assert.equal(shardedKernels.length, ranks === shardings.Full ? 11 : 0);
+        assert.deepEqual(result.warnings, []);
+      });
 
     it('ends with the state of the step whose validation stops the run', async () => {
       const job: Job = { program: [adamw], samples: 24, updates: 4, worldSize: 3 };

@@ -24,7 +24,7 @@ import { runTraining } from '../../../worker/step/run.ts';
 import { StateLock } from '../../../worker/step/state-lock.ts';
 import { cases } from './cases.ts';
 import { type ProgramSpec, randomProgram } from './programs.ts';
-import { languageModel, quantizedModel, shardedProgram } from './sharded-program.ts';
+import { fp8Model, languageModel, quantizedModel, shardedProgram } from './sharded-program.ts';
 
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
 
@@ -34,6 +34,7 @@ export interface Job {
     | keyof typeof cases
     | 'languageModel'
     | 'quantizedModel'
+    | 'fp8Model'
     | { head: OutputHeadName }
     | Parameters<typeof shardedProgram>;
   /** Samples per step. */
@@ -151,6 +152,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
 function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {
   if (program === 'languageModel') return languageModel;
   if (program === 'quantizedModel') return quantizedModel;
+  if (program === 'fp8Model') return fp8Model;
   if (typeof program === 'string') return cases[program];
   if ('head' in program) return programWithHead(program.head, tinyLlama, 7);
   if (!Array.isArray(program)) return randomProgram(program);

@@ -66,6 +66,24 @@ export const quantizedModel: TrainingProgram = {
   data: () => tokens(36),
 };
 
+const referenceIds = Int32Array.from({ length: 27 }, (_, at) => 1 + ((at * 1009) % 31));
+
+/** The job of fp8_reference.py. Its first step subtracts the gradients from the weights. */
+export const fp8Model: TrainingProgram = {
+  model: async (tf) => {
+    const { build } = await fromPretrained(fixture('llama3'));
+    const lora = { rank: 2, alpha: 4, targetModules: 'all-linear' } as const;
+    return build(tf, { sequenceLength: contextLength, quantization: 'fp8', lora });
+  },
+  loss: 'sparseSoftmaxCrossEntropy',
+  optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+  data: () => ({
+    numSamples: 3,
+    x: referenceIds.filter((_, at) => at % 9 < 8),
+    y: referenceIds.filter((_, at) => at % 9 > 0),
+  }),
+};
+
 /**
  * Has variables that span several buckets, that do not divide evenly, and that are smaller than the world size, as well
  * as moving averages and a weight constraint. Rank 1's batch of `nanStep` is NaN.

@@ -23,6 +23,8 @@ export interface Estimate extends UpdateTime {
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
+  /** Whether the device multiplies weights in FP8, so that `Strategy.transposedCopies` matters. */
+  multipliesFp8?: boolean;
 }
 
 export interface Candidate extends Estimate {
@@ -97,13 +99,18 @@ function differ(a: number, b: number, factor: number): boolean {
   return Math.max(a, b) > factor * Math.min(a, b);
 }
 
-export function describeCandidate({ strategy, recomputedFraction }: Candidate): string {
+function describeCopies(share: number): string {
+  if (share === 0) return 'one FP8 copy';
+  return share === 1 ? 'two FP8 copies' : `two FP8 copies in ${Math.round(100 * share)} % of the layers`;
+}
+
+export function describeCandidate({ strategy, recomputedFraction, multipliesFp8 }: Candidate): string {
   const { forwardSegments, lossChunks, microBatches, sharding, regathered, transposedCopies } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);
   return [
     ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
     ...(regathered > 0 ? [`gather ${100 * regathered} % of the weights again`] : []),
-    ...(transposedCopies > 0 ? [`two FP8 copies of ${Math.round(100 * transposedCopies)} % of the layers`] : []),
+    ...(multipliesFp8 ? [describeCopies(transposedCopies)] : []),
     percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),

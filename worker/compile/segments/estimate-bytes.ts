@@ -97,11 +97,7 @@ export function estimateSegmentBytes(
     const product = typeOf(outputs[0]!);
     const bytesPerCode = hasFp8Units(gpu?.computeCapability ?? 0) ? 1 : elementBytes[product.type];
     allocate(tensorBytes(product) + bytesPerCode * elementsOf(typeOf(inputs['a'] as number).shape), stage);
-    if (inputs['transposed'] !== undefined) return;
-    // The copy of the weight's codes depends on no other kernel, so XLA may make it at the very start.
-    const bytes = bytesPerCode * elementsOf(attrs['shape'] as number[]);
-    copyOperand(stateOf(inputs['b'] as number), bytes, 0);
-    copyOperand(stateOf(inputs['b'] as number), bytes, stage);
+    if (inputs['transposed'] === undefined) allocate(bytesPerCode * elementsOf(attrs['shape'] as number[]), stage);
   };
   /** Counts the padded copy that XLA makes of a weight whose shape does not suit tensor cores, such as [50257, 768]. */
   const padParameter = (id: number, stage: number) => {

@@ -34,18 +34,20 @@ interface ScaledRows {
   scales: Tensor;
 }
 
-/** Reinterprets 32-bit words as a matrix of codes. */
-function codesIn(words: Tensor, rows: number, columns: number): Tensor {
+/** Reinterprets the words from `firstWord` on as a matrix of codes. */
+function codesIn(words: Tensor, firstWord: number, rows: number, columns: number): Tensor {
+  const length = 4 * sizeOf(words, 0);
   const bytes = words.builder.op('bitcast_convert', [words], { shape: [...words.shape, 4], type: e4m3 });
-  return sliceAxis(reshape(bytes, [rows, 4 * fp8WordsPerRow(columns)]), 1, 0, columns);
+  // Slice after the bitcast, because XLA does not fuse a slice with its reader across one.
+  const padded = sliceAxis(reshape(bytes, [length]), 0, 4 * firstWord, length - 4 * firstWord);
+  return sliceAxis(reshape(padded, [rows, 4 * fp8WordsPerRow(columns)]), 1, 0, columns);
 }
 
 /** Returns one row for each output channel. */
 function unpack(packed: Tensor, shape: Shape): ScaledRows {
   const inputs = inputFeaturesOf(shape);
   const rows = elementsOf(shape) / inputs;
-  const codes = codesIn(sliceAxis(packed, 0, rows, sizeOf(packed, 0) - rows), rows, inputs);
-  return { codes, scales: reshape(sliceAxis(packed, 0, 0, rows), [rows, 1]) };
+  return { codes: codesIn(packed, rows, rows, inputs), scales: reshape(sliceAxis(packed, 0, 0, rows), [rows, 1]) };
 }
 
 function dequantizeFp8({ x }: Inputs<'x'>, { shape }: { shape: Shape }): Tensor {
@@ -119,18 +121,21 @@ function fp8MatMul(
 ): Tensor {
   const { a, b, transposed } = inputs;
   const { shape, transposeB } = attrs;
-  const weight = unpack(b, shape);
-  const channelScales = reshape(weight.scales, [1, shape[1]!]);
+  const channelScales = reshape(unpack(b, shape).scales, [1, shape[1]!]);
   const rows = f32(reshape(a, [elementsOf(a.shape.slice(0, -1)), sizeOf(a, -1)]));
   // On GPUs, XLA computes a product with a single row elementwise, which needs a wider type.
   const isNative = hasFp8Units(context.computeCapability) && sizeOf(rows, 0) > 1;
   // The backward pass sums over the output channels, so their scales must be applied before the sum.
   const tokens = quantizeRows(transposeB ? mul(rows, channelScales) : rows, isNative);
-  const codes = transposed === undefined ? weight.codes : codesIn(transposed, shape[0]!, shape[1]!);
+  // The weight's codes are copied out of its words. The barrier makes that copy wait for the tokens, so that it lives
+  // only briefly. It also keeps XLA from merging projections of the same tokens, which would take a second copy.
+  const operands = [tokens.codes, transposed ?? b];
+  const [left, words] = a.builder.variadic('optimization_barrier', operands, operands) as [Tensor, Tensor];
+  const codes = transposed === undefined ? unpack(words, shape).codes : codesIn(words, 0, shape[0]!, shape[1]!);
   const axis = transposeB && transposed === undefined ? 0 : 1;
   const product = isNative
-    ? nativeProduct(tokens.codes, codes, axis, context)
-    : einsum(axis === 0 ? 'mk,kn->mn' : 'mk,nk->mn', tokens.codes, codes, context.precision);
+    ? nativeProduct(left, codes, axis, context)
+    : einsum(axis === 0 ? 'mk,kn->mn' : 'mk,nk->mn', left, codes, context.precision);
   const ofTokens = mul(f32(product), tokens.scales);
   return epilogue(transposeB ? ofTokens : mul(ofTokens, channelScales), inputs, attrs);
 }

@@ -4,9 +4,13 @@ import { broadcast, broadcastShape, einsum, materialize, reshape, sizeOf, transp
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
-type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean; isFloat32?: boolean;
+type MatMulAttrs = EpilogueAttrs & {
+  transposeA?: boolean;
+  transposeB?: boolean;
+  isFloat32?: boolean;
   /** Keeps XLA from merging the matmul with an addition that follows it. */
- isMaterialized?: boolean };
+  isMaterialized?: boolean;
+};
 
 const minSwappedElements = 2 ** 18;
 
