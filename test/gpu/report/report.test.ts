@@ -248,13 +248,11 @@ describe('the docs of gpu-report', () => {
     ]);
   });
 
-  it('leave out a withdrawn comparison, but show a new run of the same item', () => {
-    const tablesAt = (commit: string) =>
-      withTables('<!-- gpu-report: full-fine-tuning --><!-- end -->', [
-        reportOf({ commit, items: { bert: fineTuned } }),
-      ]);
-    assert.doesNotMatch(tablesAt('9b847a77'.padEnd(40, '0')), /bert/);
-    assert.deepEqual(tablesAt('b'.repeat(40)).match(/.*bert.*/g), ['| bert | 200 | 250 | **0.80** |']);
+  it('mark a comparison that the peer wins', () => {
+    const text = withTables('<!-- gpu-report: full-fine-tuning --><!-- end -->', [
+      reportOf({ items: { bert: fineTuned } }),
+    ]);
+    assert.deepEqual(text.match(/.*bert.*/g), ['| bert | 200 | 250 | **0.80** |']);
   });
 
   it('give the allocated memory, the reserved memory and the time within a budget in one table', () => {

@@ -281,15 +281,8 @@ const tables: Readonly<Record<string, Table>> = {
   },
 };
 
-/** The tables leave out these figures, because their comparison was faulty. A newer report of the item is shown. */
-const withdrawn = [
-  // The peer did not reset torch.compile after a failed attempt, so its model was probably compiled only in parts.
-  { item: 'bert', commit: '9b847a77' },
-];
-
-function hasValidFigures({ commit, items }: Report, item: string): boolean {
-  const isWithdrawn = withdrawn.some((each) => each.item === item && commit.startsWith(each.commit));
-  return items[item]?.status === 'passed' && items[item].figures !== undefined && !isWithdrawn;
+function hasFigures({ items }: Report, item: string): boolean {
+  return items[item]?.status === 'passed' && items[item].figures !== undefined;
 }
 
 /** For example `H200 with PyTorch 2.11.0`. */
@@ -310,7 +303,7 @@ function commitsOf(reports: readonly Report[]): string {
  */
 function tableOf({ caption, items, header, textColumns = 1, rows }: Table, reports: readonly Report[]): string {
   const newest = items.flatMap((item) => {
-    const measured = reports.filter((each) => hasValidFigures(each, item));
+    const measured = reports.filter((each) => hasFigures(each, item));
     return [...Map.groupBy(measured, hardwareOf).values()].map(([report]) => ({ item, report: report! }));
   });
   const alignments = header.map((_, at) => (at < textColumns ? '-' : '-:'));
