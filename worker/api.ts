@@ -12,7 +12,11 @@ export { type TextDatasetOptions, textDataset } from './data/text/text-dataset.t
 export { type TokenDatasetOptions, tokenDataset } from './data/text/token-dataset.ts';
 export { loadTokenizer } from './data/text/tokenizer.ts';
 export { type LoadedModel, loadModel } from './models/files/load-model.ts';
-export { type Architecture, defineArchitecture } from './models/hugging-face/architectures/architecture.ts';
+export {
+  type Architecture,
+  type Backbone,
+  defineArchitecture,
+} from './models/hugging-face/architectures/architecture.ts';
 export { decoder, decoderConfig, gatedMlp, selfAttention } from './models/hugging-face/architectures/decoder.ts';
 export { loadBalancingConfig, mixtureOfExperts } from './models/hugging-face/architectures/experts.ts';
 export type { Modules } from './models/hugging-face/architectures/modules.ts';

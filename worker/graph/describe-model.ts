@@ -4,7 +4,7 @@ import { hasDefaultGates } from '../engine/tfjs/checked-layers.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
 import type { TrainingProgram } from '../program/define.ts';
-import { initialWeightsSource, withNewWeights } from '../program/pretrained.ts';
+import { initialWeightsSource, withNewWeights, withProblemTypeOf } from '../program/pretrained.ts';
 import { isCustom } from './custom-layers.ts';
 import type { Variable } from './graph.ts';
 import { asWeight } from './layers.ts';
@@ -51,6 +51,7 @@ export function describeModel<P>(
   let pretrained = pretrainedParts(tree).info;
   if (pretrained && initialWeightsSource(program, parameters, { pretrained }) !== pretrained.source?.name)
     pretrained = withNewWeights(pretrained);
+  pretrained &&= withProblemTypeOf(program.loss, pretrained);
   const loading = loadingRules(tree, originOf, program.randomWeights ?? []);
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));

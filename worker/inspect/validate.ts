@@ -7,6 +7,7 @@ import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-targ
 import { epochsMessages, totalSteps } from '../data/epochs.ts';
 import { learningWarnings } from '../data/learning-warnings.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
+import { exportProblem } from '../models/export/hugging-face.ts';
 import { programDirectory } from '../program/directory.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
 import {
@@ -68,6 +69,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     ),
     ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
     ...planned.ignoredSettings,
+    ...exportWarnings(planned.model),
   ];
   const { frozenEndToken } = planned.model.pretrained ?? {};
   const samples = data?.samples;
@@ -84,6 +86,14 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     warnings,
     learningWarnings: learningWarnings(reviewed),
   };
+}
+
+/** A program without a Hugging Face model gets no warning, because nobody expects such an export of it. */
+function exportWarnings(model: CompiledTraining['model']): string[] {
+  const problem = model.pretrained && exportProblem(model);
+  if (problem === undefined) return [];
+  const advice = "to keep that export, use all the weights of build's model, and add none; head: 'none' builds no head";
+  return [`the model will have no Hugging Face export, because ${problem}; ${advice}`];
 }
 
 function paddingWarnings(

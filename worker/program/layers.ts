@@ -8,6 +8,7 @@ import type { GatedDeltaRuleOptions } from '../engine/tfjs/layers/gated-delta-ru
 import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
 import type { Mamba2Options } from '../engine/tfjs/layers/mamba2.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
+import type { LastTokenPoolingOptions, PaddedTokensOptions } from '../engine/tfjs/layers/padded-tokens.ts';
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
 import type * as registered from '../engine/tfjs/layers/register.ts';
 import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
@@ -342,6 +343,16 @@ export function classToken(settings: LayerOptions = {}): Layer {
  */
 export function classTokenPooling(settings: LayerOptions = {}): Layer {
   return create('classTokenPooling', settings, {});
+}
+
+/** @internal Selects the hidden state of each document's last token that is not padding. It takes `[x, ids]`. */
+export function lastTokenPooling(settings: LastTokenPoolingOptions): Layer {
+  return create('lastTokenPooling', settings, { padTokenId: integer(0), maxDocuments: integer(1).optional() });
+}
+
+/** @internal Maps token ids to RoBERTa's positions, which skip the padding and start at `padTokenId` + 1. */
+export function unpaddedPositions(settings: PaddedTokensOptions): Layer {
+  return create('unpaddedPositions', settings, { padTokenId: integer(0) });
 }
 
 /** @internal An embedding that trains only the rows of `tokenIds`. It is used for `addedTokens` with LoRA. */

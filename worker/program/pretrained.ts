@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { type Quantization, type QuantizedMatrix, quantizations } from '../engine/quantized-matrix.ts';
 import { callProgram } from '../errors/program-error.ts';
 import type { TrainingProgram } from './define.ts';
+import { builtinLoss, isLossName, isRegressionLoss } from './loss-names.ts';
 
 export const dtypes = ['float32', 'bfloat16', 'float16'] as const;
 export type Dtype = (typeof dtypes)[number];
@@ -190,6 +191,8 @@ export interface PretrainedInfo {
   config: Readonly<Record<string, unknown>>;
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
+  /** Set if the model has no head. An export then omits the backbone's name from the keys, as `AutoModel` does. */
+  isBackbone?: true;
   /** The modules that a pretrained adapter's config targets. The adapter's file must have tensors for each module. */
   adapterModules?: { adapted: readonly string[]; saved: readonly string[] } | undefined;
   /** See `Architecture.unusedModules`. */
@@ -245,6 +248,15 @@ export function quantizedMatrices(info: PretrainedInfo | undefined): Map<string,
   return matrices;
 }
 
+const poolingFolder = '1_Pooling';
+
+export const sentenceTransformersFiles = [
+  'modules.json',
+  'sentence_bert_config.json',
+  'config_sentence_transformers.json',
+  `${poolingFolder}/config.json`,
+];
+
 const copiedFiles = [
   'tokenizer.json',
   'tokenizer.model',
@@ -260,18 +272,39 @@ const copiedFiles = [
   'video_preprocessor_config.json',
   'processor_config.json',
   'chat_template.json',
+  ...sentenceTransformersFiles,
 ];
 
-/** The subfolder with a tokenizer's named chat templates, such as `tool_use.jinja`. No other subfolder is read. */
+/** The subfolder with a tokenizer's named chat templates, such as `tool_use.jinja`. */
 export const templateFolder = 'additional_chat_templates';
 const namedTemplate = new RegExp(String.raw`^${templateFolder}/[^/\\\p{Cc}]+\.jinja$`, 'u');
+
+/** No other subfolder of a model is read. */
+export const copiedFolders = [templateFolder, poolingFolder];
 
 /** Whether a file of a pretrained model is copied into checkpoints and exports. */
 export const isCopiedFile = (name: string) => copiedFiles.includes(name) || namedTemplate.test(name);
 
-/** Lists a model's folder, together with the content of its {@link templateFolder}. */
+/** Lists a model's folder, together with the content of its {@link copiedFolders}. */
 export async function listModelFolder(list: (subfolder: string) => string[] | Promise<string[]>): Promise<string[]> {
   const names = await list('');
-  const templates = names.includes(templateFolder) ? await list(templateFolder) : [];
-  return [...names, ...templates.map((name) => `${templateFolder}/${name}`)];
+  const listSubfolder = async (folder: string) => (await list(folder)).map((name) => `${folder}/${name}`);
+  const present = copiedFolders.filter((folder) => names.includes(folder));
+  return [...names, ...(await Array.fromAsync(present, listSubfolder)).flat()];
+}
+
+export const problemTypes = ['single_label_classification', 'multi_label_classification', 'regression'] as const;
+export type ProblemType = (typeof problemTypes)[number];
+
+/**
+ * Gives a classifier of texts the `problem_type` that its built-in loss implies, unless it has one. A pipeline would
+ * otherwise apply a sigmoid to a regression, and a softmax to independent labels.
+ */
+export function withProblemTypeOf(loss: TrainingProgram['loss'], info: PretrainedInfo): PretrainedInfo {
+  const name = typeof loss === 'object' && 'fn' in loss ? loss.fn : loss;
+  const isClassifier = String(info.config['architectures']).endsWith('SequenceClassification');
+  if (!isLossName(name) || !isClassifier || info.config['problem_type']) return info;
+  if (builtinLoss(name) !== 'sigmoidCrossEntropy' && !isRegressionLoss(name)) return info;
+  const problemType: ProblemType = isRegressionLoss(name) ? 'regression' : 'multi_label_classification';
+  return { ...info, config: { ...info.config, problem_type: problemType } };
 }

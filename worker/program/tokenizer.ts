@@ -5,6 +5,8 @@ export interface Tokenizer {
   vocabSize: number;
   /** The id of the end-of-sequence token. Set by `fromPretrained`. */
   eosTokenId?: number;
+  /** The id that a decoder's classifier takes for padding. Set by `fromPretrained`. */
+  padTokenId?: number;
   /** All tokens that end a completion, as in generation_config.json. Set by `fromPretrained`. */
   stopTokenIds?: readonly number[];
   /** The Jinja source of the chat template. Set by `fromPretrained` if the model has a template. */

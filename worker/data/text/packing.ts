@@ -76,8 +76,19 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
   return plan;
 }
 
+/** Packs rows that have the given lengths. `order` lists the rows' indices by sample. Both arrays are shared. */
+export function packRows(lengths: Uint32Array, sequenceLength: number, maxRows: number) {
+  const sampleOf = maxRows === 1 ? lengths.map((_, at) => at) : fillBins(lengths, sequenceLength, maxRows);
+  const numSamples = binCount(sampleOf);
+  const order = new Uint32Array(shared(lengths.length, 4));
+  const sampleEnds = new Uint32Array(shared(numSamples, 4));
+  order.set(sortedBy(sampleOf, numSamples));
+  order.forEach((row, at) => (sampleEnds[sampleOf[row]!] = at + 1));
+  return { order, sampleEnds };
+}
+
 /** If a sample has more documents than this, cuDNN's packed attention needs more memory than an attention mask. */
-const maxUsefulLimit = 16;
+export const maxUsefulDocuments = 16;
 /** The largest acceptable fraction of padding in the samples. */
 const maxPadding = 0.03;
 /** A sequence length must yield at least this many samples. Otherwise training would have too few steps. */
@@ -104,13 +115,13 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 /**
  * Chooses a small `maxDocuments`, because a higher limit makes packed attention on a GPU more expensive. A limit is
  * acceptable if the fraction of padding is at most `maxPadding`, or if the limit adds no padding. Returns the smallest
- * acceptable limit, or undefined if that limit exceeds `maxUsefulLimit`.
+ * acceptable limit, or undefined if that limit exceeds `maxUsefulDocuments`.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);
   const samplesWith = (limit: number) => binCount(fillBins(lengths, request.sequenceLength, limit));
   const allowed = Math.max(1, samplesWith(Infinity), counts.positions / request.sequenceLength / (1 - maxPadding));
-  for (let limit = Math.max(2, Math.ceil(lengths.length / allowed)); limit <= maxUsefulLimit; limit++)
+  for (let limit = Math.max(2, Math.ceil(lengths.length / allowed)); limit <= maxUsefulDocuments; limit++)
     if (samplesWith(limit) <= allowed) return limit;
   return undefined;
 }

@@ -80,6 +80,22 @@ function qwen(letters: string): TokenizerClass {
   };
 }
 
+const robertaTokens = {
+  bos_token: '<s>',
+  eos_token: '</s>',
+  sep_token: '</s>',
+  cls_token: '<s>',
+  unk_token: '<unk>',
+  pad_token: '<pad>',
+  mask_token: '<mask>',
+};
+
+const robertaProcessing = (first: unknown, last: unknown) => ({
+  type: 'RobertaProcessing',
+  cls: [tokenOf(first)?.content],
+  sep: [tokenOf(last)?.content],
+});
+
 const classes = new Map(
   Object.entries<TokenizerClass>({
     Qwen2Tokenizer: qwen('\\p{L}'),
@@ -110,6 +126,26 @@ const classes = new Map(
         normalizer: replace(' ', '▁'),
         pre_tokenizer: null,
         decoder: { type: 'Sequence', decoders: pieceDecoders },
+      }),
+    },
+    RobertaTokenizer: {
+      suits: isByteLevel,
+      tokens: robertaTokens,
+      steps: (settings) => ({
+        normalizer: null,
+        pre_tokenizer: byteLevel(settings, true),
+        post_processor: robertaProcessing(settings['cls_token'], settings['sep_token']),
+      }),
+    },
+    XLMRobertaTokenizer: {
+      suits: ({ model }) => Array.isArray(model.vocab),
+      tokens: robertaTokens,
+      steps: ({ add_prefix_space, bos_token, eos_token }) => ({
+        pre_tokenizer: sequence(
+          { type: 'WhitespaceSplit' },
+          { type: 'Metaspace', replacement: '▁', prepend_scheme: add_prefix_space === false ? 'never' : 'always' },
+        ),
+        post_processor: robertaProcessing(bos_token, eos_token),
       }),
     },
     BertTokenizer: {
@@ -173,6 +209,13 @@ export function configured(json: TokenizerJson, config: TokenizerConfig): Tokeni
 /** Whether a tokenizer truncates or pads on the left. tokenizer_config.json takes precedence over tokenizer.json. */
 export function isOnLeft(step: 'truncation' | 'padding', json: TokenizerJson, settings: Json = {}): boolean {
   return /^left$/i.test(String(settings[`${step}_side`] ?? json[step]?.['direction']));
+}
+
+/** Whether `token_type_ids` is among the inputs that a tokenizer of transformers returns. */
+export function returnsTokenTypes({ className, settings }: TokenizerConfig): boolean {
+  const { model_input_names: inputs, tokenizer_class: named } = settings;
+  if (Array.isArray(inputs)) return inputs.includes('token_type_ids');
+  return className === 'BertTokenizer' && !String(named).startsWith('DistilBert');
 }
 
 /** A setting that changes what a model reads in transformers, but that training does not follow. */

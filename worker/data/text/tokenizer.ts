@@ -6,12 +6,15 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { registerInput } from '../opened-inputs.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
+import { characterMap } from './character-map.ts';
+import { type TextTemplates, templatesOf } from './special-tokens.ts';
 import {
   configured,
   type IgnoredSetting,
   ignoredSettings,
   isOnLeft,
   namedTokens,
+  returnsTokenTypes,
   type TokenizerConfig,
   type TokenizerJson,
 } from './tokenizer-config.ts';
@@ -21,9 +24,17 @@ interface HuggingFaceTokenizer {
   encode(text: string, options: { add_special_tokens: boolean }): { ids: (number | undefined)[] };
   decode(ids: number[]): string;
   get_vocab(withAddedTokens: boolean): Map<string, number>;
-  normalizer: ((text: string) => string) | null;
+  normalizer: Normalizer | null;
   pre_tokenizer: PreTokenizer | null;
   model: { cache?: object; tokens_to_ids: Map<string, number>; unk_token_id?: number };
+}
+
+interface Normalizer {
+  (text: string): string;
+  normalize: (text: string) => string;
+  /** The steps of a `Sequence` normalizer. */
+  normalizers?: (Normalizer | null)[];
+  charsmap?: string | null;
 }
 
 interface PreTokenizer {
@@ -97,6 +108,9 @@ export interface TokenizerSource {
   boundary: RegExp;
   /** Whether transformers cuts off the start of a text that is too long, instead of its end. */
   truncatesLeft: boolean;
+  templates: TextTemplates;
+  /** Whether transformers gives the model the token types of `templates`. Otherwise, all types are 0. */
+  hasTokenTypes: boolean;
   ignored: readonly IgnoredSetting[];
 }
 
@@ -195,6 +209,7 @@ export async function parseTokenizer(
   let specialTokens: Record<string, string> | undefined;
   let embeddedWord: RegExp | undefined;
   let truncatesLeft: boolean;
+  let templates: TextTemplates;
   let ignored: IgnoredSetting[];
   try {
     const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
@@ -208,8 +223,11 @@ export async function parseTokenizer(
     );
     tokenizer = created as HuggingFaceTokenizer;
     cacheWords(tokenizer);
+    for (const step of tokenizer.normalizer?.normalizers ?? [tokenizer.normalizer])
+      if (step?.charsmap) step.normalize = characterMap(step.charsmap);
     separateAddedTokens(tokenizer, json);
     vocabulary = tokenizer.get_vocab(true);
+    templates = templatesOf(json.post_processor, vocabulary);
     const { unk_token, unk_id } = json.model;
     for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
       added.set(id, content);
@@ -251,6 +269,8 @@ export async function parseTokenizer(
     specialPattern,
     boundary,
     truncatesLeft,
+    templates,
+    hasTokenTypes: config !== undefined && returnsTokenTypes(config),
     ignored,
   });
   return {

@@ -99,7 +99,7 @@ describe('A model on the Hub', () => {
   it('is listed over all pages', async () => {
     const names = starts.slice(0, 10).map((start) => `part-${start}.json`);
     for (const name of names) writeFileSync(path.join(folder, name), '{}');
-    const { files } = await client.listModel('main', false, 'other');
+    const { files } = await client.listModel('main', false, ['other']);
     assert.deepEqual(files.map(({ name }) => name).sort(), [weights.name, ...names].sort());
   });
 });

@@ -129,7 +129,11 @@ export class HubClient {
    * @param waits if true, a rate-limited request is retried after a delay. A worker also retries during a short outage
    *   of the Hub. If false, the call fails quickly, so that the caller can use the cache.
    */
-  async listModel(revision: string, waits: boolean, subfolder: string): Promise<{ commit: string; files: HubFile[] }> {
+  async listModel(
+    revision: string,
+    waits: boolean,
+    subfolders: readonly string[],
+  ): Promise<{ commit: string; files: HubFile[] }> {
     const get = <T>(route: string, at: string, schema: z.ZodType<T>, suffix = '') => {
       const request = () => this.#get(route, at, schema, suffix);
       return waits ? this.#withRetries(request) : request();
@@ -137,12 +141,14 @@ export class HubClient {
     const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).data.sha;
     const list = (folder: string) => allPages('', (query) => get('tree', commit, tree, folder + query));
     const listed = await list('');
-    // The Hub lists a subfolder as one entry, but a mirror may list the subfolder's files right away.
-    const isInSubfolder = ({ path }: { path: string }) => dirname(path) === subfolder;
-    const needsRequest = listed.some(({ path }) => path === subfolder) && !listed.some(isInSubfolder);
-    const nested = needsRequest ? await list(`/${subfolder}`) : listed;
-    const inRoot = listed.filter(({ path }) => !path.includes('/') && path !== subfolder);
-    const entries = [...inRoot, ...nested.filter(isInSubfolder)];
+    const entries = listed.filter(({ path }) => !path.includes('/') && !subfolders.includes(path));
+    for (const subfolder of subfolders) {
+      // The Hub lists a subfolder as one entry, but a mirror may list the subfolder's files right away.
+      const isInSubfolder = ({ path }: { path: string }) => dirname(path) === subfolder;
+      const needsRequest = listed.some(({ path }) => path === subfolder) && !listed.some(isInSubfolder);
+      const nested = needsRequest ? await list(`/${subfolder}`) : listed;
+      entries.push(...nested.filter(isInSubfolder));
+    }
     return {
       commit,
       files: entries.map(({ path, size, oid, lfs }) => ({ name: path, bytes: size, oid: lfs?.oid ?? oid })),

@@ -39,11 +39,11 @@ import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
 import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
 import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
-import { textConfig } from '../hugging-face/multimodal.ts';
+import { multimodalModels, textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
 import { withoutQuantization } from '../hugging-face/quantization-config.ts';
 import { type DownloadProgress, maxBytesOf } from '../hugging-face/repository.ts';
-import { copiesTensors, StateDict, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { copiesTensors, exportedName, StateDict, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { TensorTable } from '../hugging-face/tensor-table.ts';
 import { modelCard, modelCardName } from './model-card.ts';
 import {
@@ -200,7 +200,8 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
     const isSharedWithHead = adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
     if (isSharedWithHead) entries.push({ ...stored, name: 'lm_head.weight' });
   }
-  const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + entry.name }));
+  const rename = exportedName(pretrained.isBackbone, weights[0]!.name);
+  const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + rename(entry.name) }));
   const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
   const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
   const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
@@ -262,6 +263,10 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   }
   const copies = await copiedTensors(model, options);
   stateDict.push(...copies.tensors);
+  // A multimodal model keeps the keys of its files, which `AutoModel` reads too, because its vision tower is copied.
+  const dropsPrefix = pretrained.isBackbone && !multimodalModels.has(pretrained.config['model_type']);
+  const rename = exportedName(dropsPrefix, weights[0]!.keys[0]!);
+  const renamed = stateDict.map((tensor) => ({ ...tensor, name: rename(tensor.name) }));
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
   const others = { ...pretrained.dtypes?.others, ...copies.widenedFrom };
@@ -271,7 +276,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   // Also write torch_dtype, which is the key that transformers 4 reads.
   const config = { ...withOverrides(settings, untied), dtype, torch_dtype: dtype };
   return [
-    ...shardedSafetensors(stateDict, { format: 'pt' }, options),
+    ...shardedSafetensors(renamed, { format: 'pt' }, options),
     jsonFile('config.json', withLineage(config, lineage, model)),
   ];
 }

@@ -79,7 +79,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {
     library_name: isAdapter ? 'peft' : 'transformers',
-    pipeline_tag: pipelineTag(String(pretrained.config['architectures'])),
+    pipeline_tag: pipelineTag(pretrained),
     base_model: base,
     base_model_relation: base && (isAdapter ? 'adapter' : 'finetune'),
     datasets: hubDatasets(history?.recipe?.['data'] ?? ''),
@@ -128,7 +128,12 @@ const stopTokensNote =
   '`eos_token_id=tokenizer.eos_token_id` to `generate`, because that argument overrides these stop tokens, so that the ' +
   'model does not stop.';
 
-function pipelineTag(className: string): string {
+function pipelineTag({ config, isBackbone, files }: PretrainedInfo): string {
+  const className = String(config['architectures']);
+  if (isBackbone)
+    return 'preprocessor_config.json' in files && !('tokenizer.json' in files)
+      ? 'image-feature-extraction'
+      : 'feature-extraction';
   if (isCausal(className)) return 'text-generation';
   if (className.endsWith('ImageClassification')) return 'image-classification';
   return className.endsWith('Classification') ? 'text-classification' : 'fill-mask';

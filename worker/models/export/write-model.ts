@@ -13,11 +13,11 @@ import {
 } from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
 import {
+  copiedFolders,
   exportsAdapter,
   isCopiedFile,
   listModelFolder,
   originOf,
-  templateFolder,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from '../files/layers-format.ts';
@@ -153,7 +153,7 @@ export async function writeModel(
   } catch (cause) {
     for (const file of staged) await file.discard();
     // Only empty folders are removed.
-    for (const subfolder of [templateFolder, '.'])
+    for (const subfolder of [...copiedFolders, '.'])
       await storage.removeDirectory(joinLocation(folder, subfolder)).catch(() => {});
     fail(cause);
   }

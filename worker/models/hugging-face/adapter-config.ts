@@ -3,6 +3,7 @@ import type { InitialAdapter, PretrainedInfo, TrainableTokens, WeightMapping } f
 import { moduleOfParameter, nameInEveryVersion, parseAdapterKey } from './adapter-weights.ts';
 import { isWithin, type LoraSize, type LoraTargets, settingsIn, targetsModule } from './architectures/lora-targets.ts';
 import { isCausal, type Json, modelError, unsupportedValues } from './config.ts';
+import { exportedName } from './state-dict.ts';
 
 const names = z.array(z.string()).max(100_000);
 const pattern = z.string().max(4096).refine(isRegularExpression);
@@ -90,34 +91,41 @@ const layerOf = ({ name }: WeightMapping) => name.split('/')[0]!;
 
 /** Builds adapter_config.json. If training started from an existing adapter, its rank, alpha and scaling are kept. */
 export function adapterConfigOf(
-  { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
+  { source, weights, config, isBackbone }: Omit<PretrainedInfo, 'adapterConfig'>,
   lora: LoraTargets,
 ): Json {
   const initial = source?.adapter?.lora;
   const { rank, alpha, isRankStabilized } = lora.stated;
   const { modules, parameters } = lora.adapted;
+  const rename = exportedName(isBackbone, weights[0]!.name);
   const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(layerOf));
   const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
   return {
     peft_type: 'LORA',
-    task_type: isCausal(String(config['architectures'])) ? 'CAUSAL_LM' : null,
+    task_type: taskTypeOf(config, saved),
     base_model_name_or_path: source?.name ?? null,
     revision: source?.commit ?? null,
     r: rank,
     lora_alpha: alpha,
     lora_dropout: lora.options.dropout,
     ...(isRankStabilized && { use_rslora: true }),
-    ...(initial && patternsOf(initial, [...modules, ...parameters])),
-    target_modules: modules,
+    ...(initial && patternsOf(initial, [...modules, ...parameters], rename)),
+    target_modules: modules.map(rename),
     ...(initial && limitsOf(initial, modules)),
-    ...(parameters.length > 0 && { target_parameters: parameters }),
-    modules_to_save: saved.size > 0 ? [...saved] : null,
+    ...(parameters.length > 0 && { target_parameters: parameters.map(rename) }),
+    modules_to_save: saved.size > 0 ? Array.from(saved, rename) : null,
     ...(lora.tiesHead && { ensure_weight_tying: true }),
     ...(tokenRows.length > 0 && {
-      trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [layerOf(each), each.tokenIds])),
+      trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [rename(layerOf(each)), each.tokenIds])),
     }),
     fan_in_fan_out: config['model_type'] === 'gpt2',
   };
+}
+
+/** For `SEQ_CLS`, PEFT adds `score` and `classifier` to `modules_to_save`, which fits only a decoder's classifier. */
+function taskTypeOf(config: Json, savedModules: ReadonlySet<string>): string | null {
+  if (savedModules.has('score')) return 'SEQ_CLS';
+  return isCausal(String(config['architectures'])) ? 'CAUSAL_LM' : null;
 }
 
 /**

@@ -6,7 +6,7 @@ import { concatenated, partOf, roundedToNf4, transposed, withLowRankUpdate, with
 import { architectures } from './architectures/architecture.ts';
 import { isWithin, sizeIn, targetsModule, targetsParameter } from './architectures/lora-targets.ts';
 import { multimodalModels, parameterOfSavedKey, textBackbone } from './multimodal.ts';
-import { isCopied, isOfRouter } from './state-dict.ts';
+import { isCopied, isOfRouter, prefixOf } from './state-dict.ts';
 import type { TensorTable, UntiedFate } from './tensor-table.ts';
 
 /**
@@ -65,7 +65,7 @@ export function textBackboneOf(tensors: readonly FileTensor[]): string | undefin
 /** Strips `model.` and `vision_model.` from a module name, because only some versions of transformers include them. */
 export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
 
-type AdapterInfo = Pick<PretrainedInfo, 'config' | 'unusedModules' | 'adapterModules'>;
+type AdapterInfo = Pick<PretrainedInfo, 'config' | 'weights' | 'unusedModules' | 'adapterModules'>;
 
 /**
  * The tensors of a PEFT adapter, indexed by the key of the base model weight that they change. The methods record in
@@ -77,6 +77,7 @@ export class AdapterWeights {
   readonly #tensors: readonly FileTensor[];
   /** Converts the name of a parameter to its key in the base model's files. */
   readonly #savedKey: (parameter: string) => string;
+  readonly #modules: ReadonlySet<string>;
   readonly #parts = new Map<string, FileTensor>();
   /** The keys of the weights that the adapter's config selects for low-rank matrices. Undefined if unknown. */
   readonly #adaptedKeys: ReadonlySet<string> | undefined;
@@ -90,16 +91,19 @@ export class AdapterWeights {
     this.#table = table;
     this.#tensors = tensors;
     this.#savedKey = savedKeyOf(info);
+    this.#modules = new Set(info.weights.map(({ name }) => name.split('/')[0]!));
     this.#hasExpertModules = tensors.some(({ name }) => /\.experts\.\d+\./.test(name));
     const { adapted = [], saved = [] } = info.adapterModules ?? {};
     const modulesToSave = [...source.lora.modulesToSave, ...saved];
     const adaptedModules = new Set(adapted);
+    const withPrefix = prefixRestorer(info.weights);
     this.#adaptedKeys = info.adapterModules && new Set(adapted.map((module) => this.#savedKey(`${module}.weight`)));
     for (const tensor of tensors) {
-      const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
+      const { parameter: written, part } = parseAdapterKey(tensor.name, modulesToSave);
+      const parameter = withPrefix(written);
       // If a module has LoRA matrices, PEFT loads the module's weight only from a key that contains `base_layer`. So
       // ignore a weight that is stored under the plain parameter name.
-      if (tensor.name.endsWith(parameter) && adaptedModules.has(moduleOfParameter(parameter))) continue;
+      if (tensor.name.endsWith(written) && adaptedModules.has(moduleOfParameter(parameter))) continue;
       const key = this.#savedKey(parameter);
       if (part === 'duplicate') table.assign(tensor, 'replaced');
       else this.#parts.set(`${isCopied(info, key) ? nameInEveryVersion(key) : key} ${part}`, tensor);
@@ -190,6 +194,16 @@ export class AdapterWeights {
       const original = this.#parts.get(`${embeddingKey} ${part}`);
       if (copy === undefined || original === undefined || this.#table.fateOf(copy) !== undefined) continue;
       this.#table.tie([original, copy]);
+    }
+  }
+
+  /** Leaves out the adapter's tensors for a head that the model lacks. Call it after all weights are matched. */
+  skip(isOfOtherHead: (parameter: string) => boolean): void {
+    for (const tensor of this.#tensors) {
+      const { parameter } = parseAdapterKey(tensor.name);
+      const isOfOwnModule = this.#modules.has(moduleOfParameter(parameter));
+      const isUnused = this.#table.fateOf(tensor) === undefined;
+      if (isUnused && !isOfOwnModule && isOfOtherHead(parameter)) this.#table.assign(tensor, 'replaced');
     }
   }
 
@@ -301,6 +315,18 @@ export class AdapterWeights {
     this.#mismatches.push(`${name} ([${expected.join(', ')}] here, [${shape.join(', ')}] in the file)`);
     return false;
   }
+}
+
+/** Returns a function that adds the backbone's name, such as `bert.`, to the parameters of an `AutoModel`'s adapter. */
+function prefixRestorer(weights: readonly WeightMapping[]): (parameter: string) => string {
+  const prefix = prefixOf(weights[0]?.name ?? '');
+  const inBackbone = weights.filter(({ name }) => name.startsWith(prefix));
+  const children = new Set(inBackbone.map(({ name }) => name.slice(prefix.length).split(/[./]/)[0]));
+  return (parameter) => {
+    // Before transformers 4.52, the text model of a multimodal model was `language_model`, with a head of its own.
+    const isHeadless = children.has(parameter.split('.')[0]) && parameterOfSavedKey(parameter) === parameter;
+    return isHeadless ? prefix + parameter : parameter;
+  };
 }
 
 function savedKeyOf({ config }: AdapterInfo): (parameter: string) => string {

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { maxUsefulDocuments } from '../../data/text/packing.ts';
 import { type Quantization, quantizations } from '../../engine/quantized-matrix.ts';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
 import { optionProblems } from '../../program/options.ts';
@@ -6,37 +7,49 @@ import {
   type InitialAdapter,
   lineageOf,
   type PretrainedInfo,
+  type ProblemType,
   pretrainedLayers,
+  problemTypes,
   type TrainableTokens,
   type WeightMapping,
   withNewWeights,
 } from '../../program/pretrained.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
 import { listNames } from '../files/initial-weights.ts';
 import { adapterConfigOf } from './adapter-config.ts';
 import { probability, size } from './architectures/architecture.ts';
 import { isWithin, type LoraConfig, LoraTargets, loraConfig, targetsParameter } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
-import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+import { type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { describeIfFrozen, type NewEndToken } from './frozen-end-token.ts';
+import { padTokenIdOf, withFilesOfHead, withPadToken } from './head-files.ts';
 import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
-import { isOfExperts, isOfRouter } from './state-dict.ts';
+import { withOverrides } from './overrides.ts';
+import { buildWithHead, classesOfFamily, type Head, selectHead } from './select-head.ts';
+import { isOfExperts, isOfRouter, prefixOf } from './state-dict.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
   sequenceLength?: number;
   /**
-   * Gives a causal language model a second input, `position_ids`. The ids restart at 0 with each document of a sample,
-   * and a token attends only to its own document. Default: false.
+   * Gives a decoder a second input, `position_ids`. The ids restart at 0 with each document of a sample, and a token
+   * attends only to its own document. A classifier then outputs `[batchSize, maxDocuments, labels]`, and masks the
+   * documents that a sample lacks. Default: false.
    */
   packed?: boolean;
   /** If `packed` is set, the maximum number of documents per sample. See `multiHeadAttention`. Default: no limit. */
   maxDocuments?: number | undefined;
   /**
    * Builds a classifier with these class names, in the order of their label ids. If the pretrained head has other class
-   * names, a new head is initialized. Default: the head that config.json describes.
+   * names, a new head is initialized. A decoder scores the last token that is not `tokenizer.padTokenId`, and must be
+   * padded on the right. Default: the head that config.json describes.
    */
   labels?: readonly string[];
+  /** The `problem_type` of an exported classifier, for a program with its own loss. Default: that of the loss. */
+  problemType?: ProblemType;
+  /** `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. */
+  head?: 'none';
   /**
    * Freezes the model, except for a classification head, and adds LoRA adapters. If the pretrained model is a PEFT
    * adapter, that adapter is trained further, and omitted settings come from its config. Default: no LoRA, and a
@@ -63,6 +76,8 @@ const buildOptions = z.strictObject({
   packed: z.boolean().default(false),
   maxDocuments: size.optional(),
   labels: z.array(z.string()).min(1).optional(),
+  problemType: z.enum(problemTypes).optional(),
+  head: z.literal('none').optional(),
   lora: loraConfig.optional(),
   quantization: z.enum(quantizations).optional(),
   attentionDropout: probability.optional(),
@@ -70,7 +85,7 @@ const buildOptions = z.strictObject({
 });
 
 export interface ModelBuilder {
-  /** Returns a model that outputs logits. Throws ProgramError if an option does not fit the architecture. */
+  /** Returns a model that outputs logits, unless it has no head. Throws ProgramError if an option does not fit. */
   build: (tf: Tf, options?: BuildOptions) => LayersModel;
 }
 
@@ -97,6 +112,7 @@ export interface ModelOrigin
   /** Whether added tokens have enlarged the embedding and the output head. */
   tokensNeedRows?: boolean;
   newEndToken?: NewEndToken | undefined;
+  tokenizer?: Tokenizer | undefined;
   /** The tensors in the model's weight files. Undefined if the files were not inspected. */
   tensors?: ModelTensors | undefined;
 }
@@ -105,13 +121,21 @@ export interface ModelOrigin
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { trainableTokens = { embedding: [], head: [] }, tokensNeedRows, newEndToken, tensors, ...origin }: ModelOrigin,
+  {
+    trainableTokens = { embedding: [], head: [] },
+    tokensNeedRows,
+    newEndToken,
+    tokenizer,
+    tensors,
+    ...origin
+  }: ModelOrigin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
   const { data: options } = buildOptions.safeParse(given);
   if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
-  const { className, labels } = selectHead(config, options.labels);
+  const head = selectHead(config, options);
+  const { className, labels } = head;
   const adapter = origin.source?.adapter?.lora;
   const continued = adapter && { ...adapter, dropout: options.lora?.dropout ?? adapter.dropout };
   const lora = options.lora && new LoraTargets(continued ?? options.lora, architecture.loraTargets);
@@ -124,7 +148,8 @@ export function buildModel(
     if (length !== undefined && length <= maxLength) return length;
     throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
   };
-  if (options.packed && !isCausal(className)) throw modelError(name, `${className} cannot be packed; remove packed`);
+  const { isDecoder } = classesOfFamily(config);
+  if (options.packed && !isDecoder) throw modelError(name, `${className} cannot be packed; remove packed`);
   const positions = options.packed
     ? tf.input({ name: 'position_ids', shape: [length ?? 1], dtype: 'int32' })
     : undefined;
@@ -134,12 +159,15 @@ export function buildModel(
     mergedLora,
     trainableTokens,
     attentionDropout,
-    routerAuxLossCoef,
+    // The classifiers of transformers have no load-balancing loss, whatever config.json says.
+    routerAuxLossCoef: routerAuxLossCoef ?? (head.kind === 'languageModel' ? undefined : 0),
     positions,
-    maxDocuments,
+    // A classifier needs a limit for its outputs, even if attention is cheaper without one.
+    maxDocuments: labels !== undefined && maxDocuments! > maxUsefulDocuments ? undefined : maxDocuments,
   });
-  const task = { sequenceLength, numLabels: labels?.length, backbone: multimodal ? textBackbone : 'model' };
-  const { inputs, outputs } = architecture.build(nn, settings, task);
+  const task = { sequenceLength, backbone: multimodal ? textBackbone : 'model' };
+  const padTokenId = tokenizer?.padTokenId ?? padTokenIdOf(config);
+  const { inputs, outputs } = buildWithHead(nn, config, head, task, { padTokenId, positions, maxDocuments });
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems: string[] = [];
   if (mergedLora !== undefined) problems.push(...mergedLora.contradictions({}));
@@ -147,6 +175,8 @@ export function buildModel(
   else problems.push(...lora!.contradictions(options.lora!), ...obstaclesToContinuing(nn.weights, adapter, lora!));
   if (adapter !== undefined && lora !== undefined && nn.weights.every(({ role }) => role === 'backbone'))
     problems.push('the adapter targets no module that LoRA can continue; remove lora to merge it');
+  if (options.problemType !== undefined && labels === undefined)
+    problems.push('only a classifier has a problemType; set labels, or remove problemType');
   if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
     problems.push('the model has no experts; remove routerAuxLossCoef');
   const embedding = `${task.backbone}.embed_tokens`;
@@ -184,19 +214,31 @@ export function buildModel(
       ...(mergedLora && { isMerged: true, wasQuantized: ofAdapter === 'nf4' && isQuantizable(each, shape, 'nf4') }),
     };
   });
-  const unusedModules = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
-  const described = { ...origin, weights, unusedModules, config: exportedConfig(config.json, className, labels) };
+  const ofArchitecture = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
+  // The `AutoModel` of an encoder may have a pooler, which the hidden states do not depend on.
+  const hasPooler = head.kind === 'none' && !isDecoder;
+  const unusedModules = hasPooler ? [...(ofArchitecture ?? []), `${prefixOf(weights[0]!.name)}pooler`] : ofArchitecture;
+  const padding = isDecoder && labels !== undefined ? padTokenId : undefined;
+  const described = {
+    ...origin,
+    ...(head.kind !== 'languageModel' && { hasOwnStopTokens: false }),
+    ...(head.kind === 'none' && { isBackbone: true as const }),
+    weights,
+    unusedModules,
+    files: exportedFiles(withFilesOfHead(origin.files, head, config), tokenizer, padding),
+    config: exportedConfig(config.json, head, options.problemType, padding),
+  };
   const initial = adapter && (lora ?? mergedLora);
   const adapterModules = initial && modulesOf(initial);
   let info: PretrainedInfo = { ...described, adapterModules, adapterConfig: lora && adapterConfigOf(described, lora) };
-  if (lora !== undefined && newEndToken !== undefined) {
-    const head = {
+  if (lora !== undefined && newEndToken !== undefined && head.kind === 'languageModel') {
+    const outputHead = {
       lora,
       trainedTokenIds: trainableTokens.head,
       canTrainRows: !architecture.hasNormalizedEmbedding,
       continuesAdapter: adapter !== undefined,
     };
-    info = { ...info, frozenEndToken: describeIfFrozen(newEndToken, head) };
+    info = { ...info, frozenEndToken: describeIfFrozen(newEndToken, outputHead) };
   }
   if (tensors !== undefined) info = withOrigins(info, shapes, tensors);
   else if (origin.source === undefined) info = withNewWeights(info);
@@ -276,28 +318,26 @@ function keepsLabels({ settings }: ParsedConfig, labels: readonly string[]): boo
   return JSON.stringify(pretrainedLabels(settings) ?? labels) === JSON.stringify(labels);
 }
 
-function selectHead({ name, architecture, multimodal, settings }: ParsedConfig, labels: readonly string[] | undefined) {
-  const { languageModel, classifier } = multimodal ? { languageModel: multimodal.className } : architecture.classes;
-  if (labels !== undefined) {
-    if (classifier === undefined) throw modelError(name, `${languageModel} is not a classifier; remove labels`);
-    return { className: classifier, labels };
-  }
-  const [className = languageModel ?? (classifier as string)] = settings.architectures;
-  if (className === languageModel) return { className, labels };
-  if (className === classifier)
-    return { className, labels: Object.values(settings.id2label ?? ['LABEL_0', 'LABEL_1']) };
-  const advice = classifier === undefined ? `use a ${languageModel}` : `set labels to load it as ${classifier}`;
-  throw modelError(name, `the architecture ${className} is not supported; ${advice}`);
+/** @param padTokenId set for a decoder's classifier */
+function exportedFiles(
+  files: PretrainedInfo['files'],
+  tokenizer: Tokenizer | undefined,
+  padTokenId: number | undefined,
+) {
+  if (tokenizer === undefined || padTokenId === undefined) return files;
+  const padToken = tokenizer.decode([padTokenId]);
+  return padToken === tokenizer.specialTokens?.['pad_token'] ? files : withPadToken(files, padToken);
 }
 
-function exportedConfig(json: Json, className: string, labels?: readonly string[]): Json {
+function exportedConfig(json: Json, { className, labels }: Head, problemType?: ProblemType, padTokenId?: number): Json {
   const classes = labels && {
     id2label: Object.fromEntries(labels.entries()),
     label2id: Object.fromEntries(labels.map((label, id) => [label, id])),
   };
   return {
-    ...json,
+    ...(padTokenId === undefined ? json : withOverrides(json, { pad_token_id: padTokenId })),
     ...classes,
+    ...(problemType && { problem_type: problemType }),
     architectures: [className],
     dtype: json['dtype'] ?? json['torch_dtype'],
     torch_dtype: undefined,

@@ -2,11 +2,12 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { type Architecture, architectures, removalAdvice } from './architectures/architecture.ts';
+import { type Architecture, architectures, removalAdvice, size } from './architectures/architecture.ts';
 import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 
 import './architectures/bert.ts';
+import './architectures/distilbert.ts';
 import './architectures/gemma.ts';
 import './architectures/gemma4.ts';
 import './architectures/glm.ts';
@@ -40,16 +41,19 @@ const common = z.object({
   architectures: z.array(z.string()).default([]),
   initializer_range: z.number().positive().default(0.02),
   id2label: z.record(z.string(), z.string()).optional(),
+  problem_type: z.unknown().optional(),
+  num_labels: size.optional(),
   eos_token_id: z.unknown().optional(),
   quantization_config: z.unknown().optional(),
 });
 
-/** Settings for bookkeeping, generation and the Trainer, which do not change the logits. */
+/** Settings for bookkeeping, generation and other libraries. They do not change the logits, and exports keep them. */
 const ignoredSettings = new Set([
-  ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task problem_type'.split(' '),
+  ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task'.split(' '),
   ...'use_cache gradient_checkpointing chunk_size_feed_forward tokenizer_class task_specific_params'.split(' '),
   ...'return_dict output_attentions output_hidden_states do_sample max_length temperature top_k top_p'.split(' '),
   ...'bos_token_id pad_token_id sep_token_id cache_implementation unsloth_fixed unsloth_version'.split(' '),
+  ...'sbert_ce_default_activation_function sentence_transformers function_to_apply'.split(' '),
 ]);
 
 export interface ParsedConfig {
@@ -126,7 +130,10 @@ export function unsupportedValues(file: string, json: Json, error: z.ZodError | 
 /** The longest sequence that a text model takes, in tokens. Undefined if the config states no limit. */
 export function contextLengthOf(settings: Json): number | undefined {
   const length = settings['max_position_embeddings'] ?? settings['n_positions'];
-  return typeof length === 'number' ? length : undefined;
+  if (typeof length !== 'number') return undefined;
+  // RoBERTa's positions start after the id of its padding.
+  const isRoberta = String(settings['model_type']).endsWith('roberta');
+  return isRoberta ? length - Number(settings['pad_token_id'] ?? 1) - 1 : length;
 }
 
 /** The longest sequence for which LongRoPE uses its short factors. Undefined for other rotary embeddings. */

@@ -94,7 +94,7 @@ describe('fromPretrained', function () {
     ['gemma3', { final_logit_softcapping: 30 }, {}, /final_logit_softcapping in config.json is not supported/],
     ['resnet', {}, { lora: {} }, /LoRA needs linear modules/],
     ['gpt2', {}, { sequenceLength: 33 }, /sequenceLength must be from 1 to 32, not 33/],
-    ['gpt2', {}, { labels: ['a', 'b'] }, /GPT2LMHeadModel is not a classifier/],
+    ['granite', {}, { labels: ['a', 'b'] }, /GraniteForCausalLM has no classifier in transformers/],
     ['vit', { num_hidden_layers: 3 }, {}, /does not match the weights, which lack vit.encoder.layer.2/],
     ['vit', { intermediate_size: 10 }, {}, /dense.weight \(\[10, 8\] here, \[12, 8\] in the file\)/],
   ];

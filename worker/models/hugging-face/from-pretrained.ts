@@ -1,6 +1,5 @@
 import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
-import { gzipSync } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { rejectUnknownOptions } from '../../data/samples.ts';
 import { sourceOf } from '../../data/text/tokenizer.ts';
@@ -11,6 +10,7 @@ import {
   lineageOf,
   type ModelLocation,
   type PretrainedSource,
+  sentenceTransformersFiles,
   type TrainableTokens,
 } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
@@ -22,12 +22,14 @@ import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { trainsEndToken } from './end-token-row.ts';
 import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
+import { packedFile, padTokenIdOf } from './head-files.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
 import { differingSettings, ineffectiveOverrides, withOverrides, withRopeNamesOf } from './overrides.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 import { copiedFilesAmong, maxBytesOf, type Repository } from './repository.ts';
+import { classesOfFamily } from './select-head.ts';
 import {
   loadChatTemplate,
   type Paths,
@@ -91,9 +93,9 @@ export function allowMissingWeights(isAllowed = true): void {
 
 /**
  * Opens a Hugging Face model, like `from_pretrained` of transformers for PyTorch. It supports Llama, Qwen, Mistral,
- * Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT, ResNet and architectures added with {@link defineArchitecture}.
- * It reads only the config, the tokenizer and the headers of the weight files. The weights are loaded when training
- * starts. For a multimodal model, `build` returns only the text model.
+ * Gemma, Phi, Granite, GLM, GPT-2, BERT, RoBERTa, DistilBERT, ViT, ResNet and architectures added with
+ * {@link defineArchitecture}. It reads only the config, the tokenizer and the headers of the weight files. The weights
+ * are loaded when training starts. For a multimodal model, `build` returns only the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
@@ -147,7 +149,9 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const config = withRowsFor(Object.values(trainableTokens).flat(), overridden);
   const tokensNeedRows = config !== overridden;
   if (tokensNeedRows) refuseAdaptedTables(name, adapterTensors ?? []);
-  const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
+  const loaded = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
+  const padTokenId = padTokenIdOf(config, loaded, options.config);
+  const own = loaded && { ...loaded, ...(padTokenId !== undefined && { padTokenId }) };
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
   const stopTokenIds = statedStopTokenIds(name, paths, config.settings);
   const newEndToken = tokenizer && findNewEndToken(tokenizer, stopTokenIds, addedTokens);
@@ -160,9 +164,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     const contents = { ...Object.fromEntries(Array.from(paths.keys(), (file) => [file, read(file)])), ...changedFiles };
     if ('image_size' in config.settings && paths.has(processorFile))
       contents[processorFile] = exportedProcessor(readProcessor(), Number(config.settings['image_size']));
-    return Object.fromEntries(
-      Object.entries(contents).map(([file, each]) => [file, gzipSync(each).toString('base64')]),
-    );
+    return Object.fromEntries(Object.entries(contents).map(([file, each]) => [file, packedFile(each)]));
   };
   const isListed = listed !== undefined && (adapter === undefined || adapterTensors !== undefined);
   // Resize the embeddings only if an adapter, added tokens or the user ask for it. Otherwise, a wrong vocab_size in
@@ -176,6 +178,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     ...((adapterStatesSize || isResizedByUser || tokensNeedRows) && { growsEmbeddings: true }),
     tokensNeedRows,
     newEndToken,
+    tokenizer,
     ...(hasOwnStopTokens && { hasOwnStopTokens }),
     overriddenSettings: differingSettings(config.json, withoutOverrides(name, baseJson, listed)),
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
@@ -198,12 +201,18 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       imageTransforms(name, readProcessor(), Number(config.settings['image_size']), augment),
     build: builderFor(trainableTokens),
   };
+  families.set(model, classesOfFamily(config));
   if (hasTokenizer && adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
     const withRows = (ids: number[]) => builderFor(trainableTokensOf(config, trainableTokens, ids));
     rowTrainers.set(model, { source, trainedIds: trainableTokens.head, withRows });
   }
   return model;
 }
+
+const families = new WeakMap<PretrainedModel, ReturnType<typeof classesOfFamily>>();
+
+/** The classes that transformers has for a model's family. They are no part of the public `PretrainedModel`. */
+export const classesOfModel = (model: PretrainedModel) => families.get(model)!;
 
 interface RowTrainer {
   source: ModelLocation;
@@ -237,7 +246,7 @@ export async function withTrainedMarkers(
 }
 
 /** Settings that describe a classifier's task. With a stale `problem_type`, a pipeline would not apply softmax. */
-const taskSettings = ['problem_type', 'finetuning_task', 'task_specific_params', '_num_labels'];
+const taskSettings = ['problem_type', 'finetuning_task', 'task_specific_params', 'num_labels', '_num_labels'];
 
 /** Removes the settings of the task that the base model was trained for, except those that the user has overridden. */
 function withoutTask(config: ParsedConfig, overrides: Json = {}): ParsedConfig {
@@ -340,7 +349,9 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
   const ownPaths = await fetchAll(repository, copiedFilesAmong(names));
   // If the adapter has a tokenizer, drop the base model's tokenizer files, so that two tokenizers are never mixed.
-  const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
+  const isOfTokenizer = (file: string) =>
+    !/(generation|processor)_config/.test(file) && !sentenceTransformersFiles.includes(file);
+  const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && isOfTokenizer(file);
   // An adapter exported by Hayate stores its training config, including overrides and labels, in base_config.json.
   const trainedWith = await readJson(name, repository, 'base_config.json');
   const { baseFiles } = lineageOf(trainedWith ?? {});
@@ -417,7 +428,8 @@ function checkCopiedFiles(name: string, paths: Paths): void {
     const content = readConfined(path, maxBytesOf(file));
     const isSentencePiece = file === 'tokenizer.model' && content[0] === sentencePieceTag;
     const isText = isUtf8(content) && !content.includes(0);
-    if (file.endsWith('.json')) parseJson(name, file, content);
+    // Unlike the other JSON files, modules.json of sentence-transformers holds a list.
+    if (file.endsWith('.json') && file !== 'modules.json') parseJson(name, file, content);
     else if (!isSentencePiece && !isText) throw modelError(name, `${file} is not a text file`);
   }
 }

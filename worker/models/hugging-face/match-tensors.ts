@@ -21,6 +21,7 @@ import {
 } from '../files/weight-edits.ts';
 import { AdapterWeights } from './adapter-weights.ts';
 import { architectures } from './architectures/architecture.ts';
+import { isCausal } from './config.ts';
 import { textConfig } from './multimodal.ts';
 import { inLayoutOf, isOfExperts, StateDict, stateDictEntries } from './state-dict.ts';
 import { TensorTable } from './tensor-table.ts';
@@ -96,11 +97,12 @@ export function matchTensors(
   for (const { keys, tiedKey } of mappings) if (tiedKey !== undefined) adapter?.tieHead(keys[0]!, tiedKey);
   const copies = stateDict.copied.map((stored) => ({ stored, values: adapter?.mergedCopy(stored) ?? stored }));
 
-  const otherHeads = architectures.get(textConfig(info.config)['model_type'])?.otherHeads;
+  const isOfOtherHead = otherHeadsOf(info);
+  adapter?.skip(isOfOtherHead);
   const removed = mappings.filter(({ name, role }) => !shapes.has(name) && role !== 'adapter');
   const ofRemovedLayers = new Set(removed.flatMap(({ keys }) => keys.map((key) => stateDict.find(key))));
   const withoutFate = () => stateDict.files.tensors.filter((tensor) => table.fateOf(tensor) === undefined);
-  const unusedModules = withoutFate().filter((tensor) => ofRemovedLayers.has(tensor) || otherHeads?.test(tensor.name));
+  const unusedModules = withoutFate().filter((tensor) => ofRemovedLayers.has(tensor) || isOfOtherHead(tensor.name));
   for (const tensor of unusedModules) table.assign(tensor, 'replaced');
   const unreadable = stateDict.files.problems;
   const base = unreadable.length > 0 ? unreadable : baseProblems(matcher.lacking, withoutFate());
@@ -112,6 +114,16 @@ export function matchTensors(
     unusedModules: unusedModules.map(({ name }) => name),
     problems: { base, adapter: adapter?.problems() ?? [] },
   };
+}
+
+/** The heads of a decoder. A multimodal model's files may have the first within its text model. */
+const decoderHeads = /^((language_model\.)?lm_head|score)\./;
+
+/** Returns a test for the keys that may stay unused, because they can be those of a head that the model lacks. */
+function otherHeadsOf({ config }: MatchedInfo): (key: string) => boolean {
+  const { otherHeads } = architectures.get(textConfig(config)['model_type']) ?? {};
+  const isLanguageModel = isCausal(String(config['architectures']));
+  return (key) => otherHeads?.test(key) === true || (!isLanguageModel && decoderHeads.test(key));
 }
 
 function baseProblems(lacking: readonly string[], unknown: readonly FileTensor[]): string[] {

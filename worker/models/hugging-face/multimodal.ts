@@ -5,6 +5,8 @@ type Json = Readonly<Record<string, unknown>>;
 /** Describes a vision-language model. Hayate builds only its text model. */
 export interface Multimodal {
   className: string;
+  /** Whether transformers also has a `…ForSequenceClassification`. */
+  hasClassifier?: true;
   /** The default `model_type` of `text_config`. */
   textType: string;
   /** The default of `tie_word_embeddings`. */
@@ -31,7 +33,13 @@ export const parameterOfSavedKey = (key: string) =>
 
 export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({
-    gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },
+    gemma3: {
+      className: 'Gemma3ForConditionalGeneration',
+      hasClassifier: true,
+      textType: 'gemma3_text',
+      isTied: true,
+      savedKey: llavaKey,
+    },
     gemma4: { className: 'Gemma4ForConditionalGeneration', textType: 'gemma4_text', isTied: true, savedKey: String },
     gemma4_unified: {
       className: 'Gemma4UnifiedForConditionalGeneration',
@@ -48,6 +56,7 @@ export const multimodalModels = new Map<unknown, Multimodal>(
     },
     qwen3_5: {
       className: 'Qwen3_5ForConditionalGeneration',
+      hasClassifier: true,
       textType: 'qwen3_5_text',
       isTied: false,
       savedKey: String,
@@ -61,7 +70,7 @@ export const multimodalModels = new Map<unknown, Multimodal>(
   }),
 );
 
-export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head)\./.test(key);
+export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head|score)\./.test(key);
 
 const textOf = ({ text_config: text }: Json): Json => (isObject(text) ? text : {});
 

@@ -11,7 +11,13 @@ import { HubClient } from '../../io/hub/client.ts';
 import { openPinned, pinRevision } from '../../io/hub/revisions.ts';
 import { confine } from '../../io/local-files.ts';
 import type { ReadableFile } from '../../io/storage/readable-file.ts';
-import { isCopiedFile, listModelFolder, type PretrainedSource, templateFolder } from '../../program/pretrained.ts';
+import {
+  copiedFolders,
+  isCopiedFile,
+  listModelFolder,
+  type PretrainedSource,
+  templateFolder,
+} from '../../program/pretrained.ts';
 
 export interface DownloadProgress {
   bytes: number;
@@ -146,7 +152,7 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   // cache without weights does not qualify, because another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
-  const listing = await client.listModel(revision, !isCached, templateFolder).catch((error: unknown) => {
+  const listing = await client.listModel(revision, !isCached, copiedFolders).catch((error: unknown) => {
     // Fall back to the cache, as transformers does, even if the repository is now private or the commit is gone.
     if (error instanceof DataUnavailableError || error instanceof ProgramError) return error;
     throw error;

@@ -40,6 +40,18 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
   return { ...mapping, keys, otherKeys: [...others.values()] };
 }
 
+/** Removes the name of the backbone, such as `bert.`, which the keys of a model without a head lack. */
+const withoutPrefix = (key: string) => key.slice(key.indexOf('.') + 1);
+
+/** The first part of the backbone's keys, such as `bert.`. Every model creates a weight of its backbone first. */
+export const prefixOf = (key: string) => key.slice(0, key.indexOf('.') + 1);
+
+/** Returns a function that gives a name as `AutoModel` has it, if the model has no head. Other names are kept. */
+export function exportedName(isBackbone: boolean | undefined, firstName: string): (name: string) => string {
+  const prefix = prefixOf(firstName);
+  return (name) => (isBackbone && name.startsWith(prefix) ? name.slice(prefix.length) : name);
+}
+
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
 /** Matches Qwen's weights for multi-token prediction and vision. Text-only models ship them but do not use them. */
@@ -48,7 +60,9 @@ const ignoredByTextModels = /^(mtp|model\.visual)\./;
 /** Whether training never uses the tensor `key`, such as a vision weight. An export copies such a tensor unchanged. */
 export function isCopied({ config, unusedModules = [] }: UnusedWeights, key: string): boolean {
   const isOfOtherModality = multimodalModels.has(config['model_type']) && !isTextWeight(key);
-  const isOfUnusedModule = unusedModules.some((module) => key.startsWith(`${module}.`));
+  const isOfUnusedModule = unusedModules
+    .flatMap((module) => [module, withoutPrefix(module)])
+    .some((module) => key.startsWith(`${module}.`));
   return isOfOtherModality || isOfUnusedModule || ignoredByTextModels.test(key);
 }
 
@@ -95,9 +109,8 @@ export class StateDict {
    * Qwen3.5 may insert `language_model`, and transformers 5 may save Nemotron-H's `backbone` as `model`.
    */
   find(key: string): FileTensor | undefined {
-    const withoutPrefix = key.slice(key.indexOf('.') + 1);
     const inMultimodalModel = key.replace(/^model\b/, textBackbone);
-    const spellings = [key, withoutPrefix, inMultimodalModel, key.replace(/^backbone\b/, 'model')];
+    const spellings = [key, withoutPrefix(key), inMultimodalModel, key.replace(/^backbone\b/, 'model')];
     return this.#byKey.get(spellings.find((each) => this.#byKey.has(each)) ?? key);
   }
 }

@@ -169,7 +169,7 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
       ...(mayNeedFix && { fix_mistral_regex }),
     },
     legacyTokens: readLegacy('added_tokens.json'),
-    isEncoder: modelType === 'bert',
+    isEncoder: /bert(a)?$/.test(modelType),
   };
 }
 
@@ -185,7 +185,9 @@ const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'force
   [/^qwen[23]/, 'Qwen2Tokenizer'],
   [/^gemma([23]|$)/, 'GemmaTokenizer'],
   [/^(gpt2|phi)$/, 'GPT2Tokenizer'],
-  [/^bert$/, 'BertTokenizer'],
+  [/^(distil)?bert$/, 'BertTokenizer'],
+  [/^roberta$/, 'RobertaTokenizer'],
+  [/^xlm-roberta$/, 'XLMRobertaTokenizer'],
 ];
 
 /** The tokenizer classes that encode a single text exactly as `BertTokenizer` does. */

@@ -10,6 +10,7 @@ import { patchLayerCalls } from './layer-calls.ts';
 import { LoraDense, LoraEmbedding } from './lora.ts';
 import { Mamba2 } from './mamba2.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
+import { LastTokenPooling, UnpaddedPositions } from './padded-tokens.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
 import { RoutedExperts } from './routed-experts.ts';
@@ -24,6 +25,7 @@ export const layerClasses = {
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
   gatedDeltaRule: GatedDeltaRule,
+  lastTokenPooling: LastTokenPooling,
   latentAttention: LatentAttention,
   loraDense: LoraDense,
   loraEmbedding: LoraEmbedding,
@@ -38,6 +40,7 @@ export const layerClasses = {
   tiedOutputHead: TiedOutputHead,
   trainableTokensEmbedding: TrainableTokensEmbedding,
   trainableTokensHead: TrainableTokensHead,
+  unpaddedPositions: UnpaddedPositions,
 };
 
 /** The activation `relu2`, which is max(x, 0)² (So et al., 2021). */

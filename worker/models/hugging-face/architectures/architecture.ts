@@ -2,7 +2,18 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { SymbolicTensor } from '../../../program/layers.ts';
 import { callable, matching, optionProblems, options } from '../../../program/options.ts';
-import type { Modules } from './modules.ts';
+import type { Module, Modules } from './modules.ts';
+
+/** A model without its head, and the heads that its family has in transformers. Only one of the heads is created. */
+export interface Backbone {
+  inputs: SymbolicTensor | SymbolicTensor[];
+  /** The `last_hidden_state` of transformers' `AutoModel`. */
+  hiddenStates: SymbolicTensor;
+  /** The modules that map the hidden states to the logits of tokens. Default: the model is no language model. */
+  languageModelHead?: () => Module[];
+  /** The modules that map the hidden states to the logits of classes. Default: `score`, on a decoder's last token. */
+  classifierHead?: (numLabels: number) => Module[];
+}
 
 /** The settings that an architecture needs besides config.json, such as the sequence length. */
 export interface Task {
@@ -12,14 +23,19 @@ export interface Task {
   numLabels: number | undefined;
   /** The module path of a decoder's embedding and layers: `model`, or `model.language_model` if multimodal. */
   backbone: string;
+  /** Adds the head that the job asks for, which may be none. `build` returns the result, as `decoder` does. */
+  withHead: (backbone: Backbone) => { inputs: SymbolicTensor | SymbolicTensor[]; outputs: SymbolicTensor };
 }
 
 /** Describes how to build the models of one transformers `model_type`. */
 export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   /** The `model_type` of config.json. */
   modelType: string;
-  /** The supported transformers classes. A causal language model's class ends in `CausalLM` or `LMHeadModel`. */
-  classes: Partial<Record<'languageModel' | 'classifier', string>>;
+  /**
+   * The supported transformers classes. A causal language model's class ends in `CausalLM` or `LMHeadModel`. The
+   * classifier of `…ForCausalLM` is `…ForSequenceClassification` by default, and false if transformers has none.
+   */
+  classes: { languageModel?: string; classifier?: string | false };
   /** The supported settings of config.json, with transformers' defaults. A model with other settings is refused. */
   config: Schema;
   /** Matches the settings of config.json that are accepted but ignored, because transformers ignores them too. */
@@ -31,7 +47,7 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   unusedModules?(config: z.output<Schema>): string[];
   /**
    * Matches the weight keys of heads for other tasks. These weights are skipped, since this model has its own head. Any
-   * other unknown key in the model's files is an error. Default: none.
+   * other unknown key in the model's files is an error, except for a decoder's `lm_head` and `score`. Default: none.
    */
   otherHeads?: RegExp;
   /** The modules that LoRA adapts if `lora.targetModules` is unset. Default: `q_proj` and `v_proj`. */
@@ -56,7 +72,10 @@ export const architectures = new Map<unknown, Architecture>();
 
 const architectureSchema = options({
   modelType: z.string(),
-  classes: options({ languageModel: z.string().optional(), classifier: z.string().optional() }),
+  classes: options({
+    languageModel: z.string().optional(),
+    classifier: z.union([z.string(), z.literal(false)]).optional(),
+  }),
   // The check avoids instanceof, because a program may bring its own copy of zod.
   config: matching((value) => isObject(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { applyLayers, type MultiHeadAttentionOptions, type SymbolicTensor, swiGlu } from '../../../program/layers.ts';
 import { depth, only, positive, probability, size, type Task, width } from './architecture.ts';
+import { causalHead } from './heads.ts';
 import { activation, type Module, type Modules } from './modules.ts';
 import { type RopeParameters, ropeParameters, rotaryOf } from './rope.ts';
 
@@ -59,13 +60,13 @@ export interface DecoderOptions {
   outerNames?: Record<'embedding' | 'norm', string>;
   /** A module to run after each decoder layer. `start` holds the model's token ids and embeddings. Default: none. */
   afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
-  /** Modules that follow the output head. Default: none. */
+  /** Modules that follow a language model's output head. Default: none. */
   afterHead?: Module[];
 }
 
 /**
- * A causal language model: an embedding, layers with two residual branches each, a normalization and the output head.
- * @returns the token ids, `[batchSize, length]`, and the logits, `[batchSize, length, vocab_size]`
+ * A causal model: an embedding, layers with two residual branches each, a normalization and the head that `task` adds.
+ * @returns the token ids, `[batchSize, length]`, and for a language model the logits, `[batchSize, length, vocab_size]`
  * @throws ProgramError if the sequence length exceeds `max_position_embeddings`
  * @example
  * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
@@ -102,10 +103,9 @@ export function decoder(
     if (mlp) x = residual(mlp(path, layer), normNames.mlp);
     if (afterLayer) x = applyLayers(x, afterLayer(path, layer, { tokenIds: inputs, embeddings }));
   }
-  const head = config.tie_word_embeddings
-    ? nn.tiedHead('lm_head', embedding)
-    : nn.linear('lm_head', config.vocab_size, { useBias: false });
-  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.${outerNames.norm}`), head, ...afterHead) };
+  const hiddenStates = applyLayers(x, norm(`${task.backbone}.${outerNames.norm}`));
+  const languageModelHead = () => [causalHead(nn, embedding, config), ...afterHead];
+  return { inputs, outputs: task.withHead({ inputs, hiddenStates, languageModelHead }).outputs };
 }
 
 /** How an attention module differs from `LlamaAttention`. */

@@ -89,7 +89,7 @@ const withChecks = (schema: typeof gemma4Config) =>
  */
 const gemma4 = defineArchitecture({
   modelType: 'gemma4_text',
-  classes: { languageModel: 'Gemma4ForCausalLM' },
+  classes: { languageModel: 'Gemma4ForCausalLM', classifier: false },
   config: withChecks(gemma4Config),
   unusedModules: (config) =>
     layersOf(config)
@@ -116,7 +116,7 @@ const gemma4 = defineArchitecture({
 defineArchitecture({
   ...gemma4,
   modelType: 'gemma4_unified_text',
-  classes: { languageModel: 'Gemma4UnifiedForCausalLM' },
+  classes: { languageModel: 'Gemma4UnifiedForCausalLM', classifier: false },
   config: withChecks(
     gemma4Config.extend({
       max_position_embeddings: size.default(262_144),

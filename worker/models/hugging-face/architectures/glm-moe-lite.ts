@@ -40,7 +40,7 @@ type Config = z.output<typeof liteConfig>;
 /** GLM-4.7-Flash (GLM Team, 2026): the experts of GLM-4.5, with the latent attention of DeepSeek-V2. */
 defineArchitecture({
   modelType: 'glm4_moe_lite',
-  classes: { languageModel: 'Glm4MoeLiteForCausalLM' },
+  classes: { languageModel: 'Glm4MoeLiteForCausalLM', classifier: false },
   config: liteConfig
     .refine(...onePerLayer('mlp_layer_types'))
     .refine((config) => config.num_key_value_heads === config.num_attention_heads, {

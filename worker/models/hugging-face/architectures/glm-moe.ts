@@ -43,7 +43,7 @@ export function predictionLayers(config: ExpertsConfig): string[] {
  */
 defineArchitecture({
   modelType: 'glm4_moe',
-  classes: { languageModel: 'Glm4MoeForCausalLM' },
+  classes: { languageModel: 'Glm4MoeForCausalLM', classifier: false },
   config: decoderConfig.extend({
     ...glmExpertsConfig,
     vocab_size: size.default(151_552),

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { applyLayers } from '../../../program/layers.ts';
 import { defineArchitecture, depth, only, probability, size, width } from './architecture.ts';
+import { causalHead } from './heads.ts';
 import { activation } from './modules.ts';
 
 /** GPT-2 (Radford et al., 2019). */
@@ -55,10 +56,7 @@ defineArchitecture({
         nn.dropout(config.resid_pdrop),
       );
     }
-    const norm = nn.layerNorm('transformer.ln_f', epsilon);
-    const head = config.tie_word_embeddings
-      ? nn.tiedHead('lm_head', embedding)
-      : nn.linear('lm_head', config.vocab_size, { useBias: false });
-    return { inputs, outputs: applyLayers(x, norm, head) };
+    const hiddenStates = applyLayers(x, nn.layerNorm('transformer.ln_f', epsilon));
+    return task.withHead({ inputs, hiddenStates, languageModelHead: () => [causalHead(nn, embedding, config)] });
   },
 });

@@ -37,7 +37,7 @@ const mambaHeadDim = (config: Config) => (config.mamba_expand * config.hidden_si
  */
 defineArchitecture({
   modelType: 'granitemoehybrid',
-  classes: { languageModel: 'GraniteMoeHybridForCausalLM' },
+  classes: { languageModel: 'GraniteMoeHybridForCausalLM', classifier: false },
   config: hybridConfig
     .refine(...oneTypePerLayer)
     .refine((config) => ['auto', mambaHeadDim(config)].includes(config.mamba_d_head), {

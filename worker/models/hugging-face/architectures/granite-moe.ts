@@ -19,7 +19,7 @@ export const graniteMoeKey = (name: string) =>
 /** Granite 3 MoE (Granite Team, 2024): the Granite decoder with a mixture of experts as the MLP of every layer. */
 defineArchitecture({
   modelType: 'granitemoe',
-  classes: { languageModel: 'GraniteMoeForCausalLM' },
+  classes: { languageModel: 'GraniteMoeForCausalLM', classifier: false },
   config: graniteMoeConfig,
   savedKey: graniteMoeKey,
   build: (nn, config, task) => graniteDecoder(nn, config, task, { mlp: (path) => graniteExperts(nn, config, path) }),

@@ -14,7 +14,7 @@ export const graniteConfig = decoderConfig.extend({
 /** The dense models of Granite (Granite Team, 2024): Llama with four constant multipliers. */
 defineArchitecture({
   modelType: 'granite',
-  classes: { languageModel: 'GraniteForCausalLM' },
+  classes: { languageModel: 'GraniteForCausalLM', classifier: false },
   config: graniteConfig.extend({ mlp_bias: z.boolean().default(false) }),
   unusedSettings: /^(init_method|pretraining_tp)$/,
 

@@ -135,10 +135,10 @@ export class Modules {
   }
 
   /** A linear layer of a classifier. It is trained in full even with LoRA. */
-  head(name: string, units: number): Layer {
+  head(name: string, units: number, { useBias = true } = {}): Layer {
     this.#map(name, { kernel: 'weight' }, 'transposed', 'head');
-    this.#map(name, { bias: 'bias' }, 'same', 'head');
-    return this.tf.layers.dense({ name, units, kernelInitializer: this.#initializer });
+    if (useBias) this.#map(name, { bias: 'bias' }, 'same', 'head');
+    return this.tf.layers.dense({ name, units, useBias, kernelInitializer: this.#initializer });
   }
 
   /**
@@ -314,9 +314,9 @@ export class Modules {
   /**
    * Adds learned position embeddings. GPT-2 and BERT store them in an `nn.Embedding` with `maxLength` rows. If
    * `maxLength` is omitted, they are a plain parameter of shape `[1, length, features]`, as in ViT.
+   * @param positions the row of each token. Default: its index in its document
    */
-  positionEmbedding(name: string, maxLength?: number): Module {
-    const { positions } = this.#options;
+  positionEmbedding(name: string, maxLength?: number, positions = this.#options.positions): Module {
     if (positions !== undefined && maxLength !== undefined)
       return (x) => this.add(x, applyLayers(positions, this.embedding(name, maxLength, x.shape.at(-1)!)));
     if (maxLength !== undefined) this.#map(name, { embeddings: 'weight' });

@@ -34,7 +34,7 @@ type Config = z.output<typeof glimmerConfig>;
 defineArchitecture({
   modelType: 'muse_glimmer_text',
   // Use the multimodal class, because transformers has no text-only class with a language modeling head.
-  classes: { languageModel: 'MuseGlimmerForConditionalGeneration' },
+  classes: { languageModel: 'MuseGlimmerForConditionalGeneration', classifier: false },
   config: glimmerConfig.refine(...oneTypePerLayer).refine(...onePerLayer('layer_rope_theta')),
   hasNormalizedEmbedding: true,
 

@@ -78,7 +78,7 @@ const unusedSettings = [
  */
 defineArchitecture({
   modelType: 'nemotron_h',
-  classes: { languageModel: 'NemotronHForCausalLM' },
+  classes: { languageModel: 'NemotronHForCausalLM', classifier: false },
   config: nemotronConfig
     .refine((config) => [undefined, patternOf(config)].includes(config.hybrid_override_pattern), {
       path: ['hybrid_override_pattern'],

@@ -80,7 +80,7 @@ export const qwen35Experts = (config: z.output<typeof qwen35MoeConfig>): Mixture
 /** The text models of Qwen3.5 MoE (Qwen Team, 2026). Each layer has routed experts and one gated shared expert. */
 defineArchitecture({
   modelType: 'qwen3_5_moe_text',
-  classes: { languageModel: 'Qwen3_5MoeForCausalLM' },
+  classes: { languageModel: 'Qwen3_5MoeForCausalLM', classifier: false },
   config: qwen35MoeConfig.extend({ norm_topk_prob: only(true) }).refine(...oneTypePerLayer),
   ...qwen35Settings,
   build: (nn, config, task) =>

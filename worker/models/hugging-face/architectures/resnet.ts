@@ -31,9 +31,10 @@ defineArchitecture({
   classes: { classifier: 'ResNetForImageClassification' },
   config: schema,
   unusedSettings: /^(out_features|out_indices|stage_names)$/,
+  otherHeads: /^classifier\./,
   loraTargets: [],
 
-  build(nn, config, { numLabels = 2 }) {
+  build(nn, config, task) {
     const { layers } = nn.tf;
     const { image_size, layer_type: type } = config;
     const inputs = nn.tf.input({ name: 'pixel_values', shape: [image_size, image_size, config.num_channels] });
@@ -51,7 +52,11 @@ defineArchitecture({
         x = residualBlock(nn, `resnet.encoder.stages.${stage}.layers.${block}`, x, { type, channels, strides });
       }
     }
-    return { inputs, outputs: applyLayers(x, layers.globalAveragePooling2d({}), nn.head('classifier.1', numLabels)) };
+    const classifierHead = (numLabels: number) => [
+      layers.globalAveragePooling2d({}),
+      nn.head('classifier.1', numLabels),
+    ];
+    return task.withHead({ inputs, hiddenStates: x, classifierHead });
   },
 });
 

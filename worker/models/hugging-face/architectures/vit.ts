@@ -27,11 +27,11 @@ defineArchitecture({
     qkv_bias: only(true),
   }),
   unusedSettings: /^(encoder_stride|pooler_\w+)$/,
-  otherHeads: /^(vit\.)?(decoder\.|pooler\.|embeddings\.mask_token$)/,
+  otherHeads: /^(vit\.)?(classifier\.|decoder\.|pooler\.|embeddings\.mask_token$)/,
   // transformers 5 renamed ViT's modules, but its weight files still use the old names. Map new names to old names.
   savedKey: (name) => Object.entries(savedNames).reduce((key, [module, saved]) => key.replace(module, saved), name),
 
-  build(nn, config, { numLabels = 2 }) {
+  build(nn, config, task) {
     const { image_size, patch_size, hidden_size, layer_norm_eps: epsilon, hidden_dropout_prob: dropout } = config;
     const inputs = nn.tf.input({ name: 'pixel_values', shape: [image_size, image_size, config.num_channels] });
     const patches = { filters: hidden_size, kernelSize: patch_size, strides: patch_size };
@@ -61,7 +61,8 @@ defineArchitecture({
         nn.dropout(dropout),
       );
     }
-    const head = [nn.layerNorm('vit.layernorm', epsilon), classTokenPooling(), nn.head('classifier', numLabels)];
-    return { inputs, outputs: applyLayers(x, ...head) };
+    const hiddenStates = applyLayers(x, nn.layerNorm('vit.layernorm', epsilon));
+    const classifierHead = (numLabels: number) => [classTokenPooling(), nn.head('classifier', numLabels)];
+    return task.withHead({ inputs, hiddenStates, classifierHead });
   },
 });
