@@ -37,7 +37,16 @@ const configMap = z
 
 const fields = z.object({
   builtin: z
-    .enum(['mnist', 'resnet50', 'gpt2', 'causal-lm', 'dpo', 'text-classification', 'image-classification'])
+    .enum([
+      'mnist',
+      'resnet50',
+      'gpt2',
+      'causal-lm',
+      'dpo',
+      'reward-model',
+      'text-classification',
+      'image-classification',
+    ])
     .optional()
     .describe('Name of a built-in program.'),
   module: z

@@ -89,8 +89,9 @@ export function storageWarnings(jobs: readonly Manifest[]): string[] {
   );
 }
 
-/** The built-in programs that accept each other's models and parameters. */
 const languageModelPrograms = ['causal-lm', 'dpo'];
+/** The built-in programs that accept the models and parameters of {@link languageModelPrograms}. */
+const textPrograms = [...languageModelPrograms, 'reward-model'];
 /** The parameters that determine the architecture and the tokenizer of a job's exported model. */
 const modelParameters = ['revision', 'config', 'chatTemplate', 'addedTokens'];
 
@@ -132,10 +133,11 @@ function stageOfModel(job: Manifest, jobs: readonly Manifest[]): Manifest | unde
   return earlier !== undefined && haveCompatiblePrograms(job, earlier) ? earlier : undefined;
 }
 
-function haveCompatiblePrograms(...jobs: [Manifest, Manifest]): boolean {
+function haveCompatiblePrograms(...jobs: [later: Manifest, earlier: Manifest]): boolean {
   const programs = jobs.map(({ object }) => object.spec.training.program.builtin);
   const isSame = programs[0] !== undefined && programs[0] === programs[1];
-  return isSame || programs.every((program) => languageModelPrograms.includes(program ?? ''));
+  const [later = '', earlier = ''] = programs;
+  return isSame || (languageModelPrograms.includes(earlier) && textPrograms.includes(later));
 }
 
 /**

@@ -1,4 +1,5 @@
 import { classNamed, normalizedLabel } from '../data/class-names.ts';
+import { isNumber } from '../data/text/classified-rows.ts';
 import type { Corpus } from '../data/text/corpus.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { Labels } from './text.ts';
@@ -9,7 +10,6 @@ export const noLabel = '-1';
 export const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 export const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 export const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
-export const isNumber = (label: string) => /^-?\d*\.?\d+(e[-+]?\d+)?$/i.test(label);
 
 export interface LabelRequest {
   /** The model's classes, in the order of its outputs. */

@@ -120,7 +120,7 @@ export function checkCombinations(parameters: Parameters, context: z.RefinementC
   if (parameters.earlyStoppingThreshold !== undefined && parameters.earlyStoppingPatience === undefined)
     refuse('earlyStoppingThreshold', 'needs earlyStoppingPatience');
   if ((parameters.config?.['problem_type'] ?? singleLabel) !== singleLabel)
-    refuse('config', 'the built-in programs train one class per sample; remove problem_type');
+    refuse('config', 'remove problem_type; text-classification has the parameter problemType');
   const minimums = Object.keys(parameters.lrSchedulerKwargs ?? {}).length;
   const hasMinimum = parameters.lrSchedulerType === 'cosine_with_min_lr';
   if (hasMinimum && minimums !== 1) refuse('lrSchedulerKwargs', 'must have either minLr or minLrRate');

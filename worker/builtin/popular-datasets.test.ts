@@ -196,7 +196,7 @@ describe('the layouts of popular datasets', function () {
         ['dpo', { data: write({ chosen: 'A', rejected: 'B' }) }, '"chosen", "rejected"', /columns: /],
         ['dpo', { data: write({ prompt: 'Q', good: 'A', bad: 'B' }) }, '"prompt", "good"', /chosen: NAME/],
         ['text-classification', { data: write({ sentence: 'Q', label: 0 }) }, '"sentence"', /textColumn/],
-        ['text-classification', { data: write(mrpc) }, '"sentence1"', /textColumn.*one text per row, and not pairs/],
+        ['text-classification', { data: write(mrpc) }, '"sentence1"', /textColumn.*textPairColumn/],
         ['text-classification', { data: write({ text: 'Q', category: 'a' }) }, '"text", "category"', /labelColumn/],
         ['text-classification', { data: parquet }, '"id", "messages"', /textColumn.*labelColumn/],
       ];

@@ -13,6 +13,7 @@ import {
   withScope,
 } from '../data/scope.ts';
 import { type FileRole, openFiles } from '../data/shards/files.ts';
+import { isClass } from '../data/text/classified-rows.ts';
 import { type Corpus, usesChatTemplate } from '../data/text/corpus.ts';
 import type { RowFormat, TextFormat } from '../data/text/documents.ts';
 import { textExtensions } from '../data/text/rows.ts';
@@ -29,7 +30,9 @@ import { openCorpus } from '../data/text/text-dataset.ts';
 import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { formatCount } from '../format.ts';
-import { causalModelTypes, contextLengthOf } from '../models/hugging-face/config.ts';
+import { causalModelTypes, contextLengthOf, modelError } from '../models/hugging-face/config.ts';
+import { classesOfModel } from '../models/hugging-face/from-pretrained.ts';
+import { isTextClassifier } from '../models/hugging-face/select-head.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
@@ -49,7 +52,24 @@ type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData
   chatTemplate?: string | undefined;
 };
 
-export const openLanguageModel = (parameters: Parameters) => openModel(parameters, causalModelTypes());
+export async function openLanguageModel(parameters: Parameters) {
+  const model = await openModel(parameters, causalModelTypes());
+  if (!isTextClassifier(model.config)) return model;
+  throw modelError(parameters.model, 'it is a classifier, but the program needs a language model; use its base model');
+}
+
+/**
+ * Opens a model that is to get a head for classifying texts.
+ * @throws ProgramError if transformers has no such class for the model
+ */
+export async function openScorer(parameters: Parameters) {
+  const model = await openModel(parameters);
+  const { classifier, isDecoder } = classesOfModel(model);
+  if (classifier?.endsWith('ForSequenceClassification')) return { model, isDecoder };
+  const problem = `transformers has no …ForSequenceClassification for the type ${String(model.config['model_type'])}, so it could not load the result`;
+  throw modelError(parameters.model, `${problem}; choose a classifier from docs/reference/models.md#supported-models`);
+}
+
 export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;
 
 /** The classes of the training data. */
@@ -64,9 +84,16 @@ export interface Labels {
   lists: readonly (readonly string[])[];
 }
 
+interface SampleContext {
+  labels: Labels;
+  split: Split;
+  /** The shape that the model is built for. The samples may have a lower `maxDocuments`. */
+  shape: SampleShape;
+}
+
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
-  isPacked: (parameters: P) => boolean;
+  isPacked: (parameters: P) => boolean | Promise<boolean>;
   /** Whether the rows are packed although the user has not asked for packing. Default: false. */
   packsByDefault?: (parameters: P) => boolean;
   /** A further limit of the default `sequenceLength`. If it is set, longer rows are cut, as a classifier's are. */
@@ -75,8 +102,7 @@ interface TextTask<P> {
     corpus: Corpus,
     options: SampleOptions,
     parameters: P,
-    labels: Labels,
-    split: Split,
+    context: SampleContext,
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
@@ -168,7 +194,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };
-    const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
+    const shape = (await task.isPacked(parameters)) ? commonShape(partsOf, padded, maxLength) : padded;
     if (task.maxLength === undefined && !isText) text.shorterLengths = shorterLengthsFor(allCorpora, shape);
     const labels = {
       found: distinctNames(corpora.flatMap((corpus) => corpus.labels)),
@@ -190,7 +216,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return selected.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
       });
       const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
-        dataset: await task.samples(corpus, options, parameters, labels, split),
+        dataset: await task.samples(corpus, options, parameters, { labels, split, shape }),
         weight,
       }));
       return mixture(`${split} data`, parts);
@@ -317,7 +343,9 @@ function classStatisticsOf(corpora: readonly Corpus[]) {
       highest.set(label, Math.max(highest.get(label) ?? 0, labelStatistics[at]!.highestHash));
     }
   }
-  return { rows, highestHashes: [...highest.values()] };
+  // Only a class needs a row in the training split. Lists of labels and scores may all differ.
+  const hasClasses = highest.keys().every(isClass);
+  return { rows, highestHashes: hasClasses ? [...highest.values()] : [] };
 }
 
 type PartsOf = (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[];
@@ -378,7 +406,13 @@ function commonShape(partsOf: PartsOf, padded: SampleShape, maxLength: number): 
     ({ corpus, options }) => packedShape(corpus, { ...options, sequenceLength }, sequenceLength).maxDocuments,
   );
   const most = Math.max(...[maxDocuments, ...limits].map((limit) => limit ?? Infinity));
-  return { sequenceLength, maxDocuments: most === Infinity ? undefined : most };
+  if (most < Infinity) return { sequenceLength, maxDocuments: most };
+  if (!largest!.corpus.isScored) return { sequenceLength, maxDocuments: undefined };
+  // A model that scores rows has an output for each, and so needs a limit. Twice the mean leaves little padding.
+  const { ends } = largest!.corpus;
+  const meanLength =
+    ends.reduce((sum, end, at) => sum + Math.min(end - (ends[at - 1] ?? 0), sequenceLength), 0) / ends.length;
+  return { sequenceLength, maxDocuments: Math.ceil((2 * sequenceLength) / meanLength) };
 }
 
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;

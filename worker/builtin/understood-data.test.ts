@@ -157,7 +157,7 @@ describe('what the built-in programs understand of their data', function () {
           name,
           labels.map((label, at) => ({ text: 'a', label, kind: 'xy'[at % 2] })),
         );
-      const [numbers, words, scores] = [rows('n.jsonl', 1, 0), rows('w.jsonl', 'a', 'b'), rows('s.jsonl', 1, 2.5)];
+      const [numbers, words, scores] = [rows('n.jsonl', 1, 0), rows('w.jsonl', 'a', 'b'), rows('s.jsonl', 'a', 2.5)];
       const all = ['neg', 'pos', 'absent'];
       const ids = rows('ids.jsonl', ...Array(10_001).keys());
       const cases: [given: object, advice: RegExp, followed: object, labels: string][] = [
@@ -171,8 +171,7 @@ describe('what the built-in programs understand of their data', function () {
           { classes: ['0', '1', 'a', 'b'] },
           'a,b',
         ],
-        [{ data: scores }, /list these values in classes/, { classes: ['1', '2.5'] }, '1,2.5'],
-        [{ data: scores }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
+        [{ data: scores }, /set problemType: single_label/, { problemType: 'single_label_classification' }, 'a,2.5'],
         [{ data: rows('one.jsonl', 'a', 'a') }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
         [{ data: ids, validationData: words }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
         [{ data: { path: words, maxRows: 1 } }, /remove maxRows/, { data: words }, 'a,b'],
@@ -308,10 +307,7 @@ describe('what the built-in programs understand of their data', function () {
       );
     });
 
-    it('refuses scores and several classes per row', async () => {
-      for (const label of [2.5, '[0 1]', "['a', 'b']"])
-        await assert.rejects(classify(withLabels(1, label)), /looks like a score or a list/);
-      await assert.rejects(classify(withLabels(1, [0, 1])), /is a list, but a row can have only one class/);
+    it('takes fractions for classes if classes lists them', async () => {
       assert.deepEqual((await classify(withLabels(1, 2.5), { classes: ['1', '2.5'] })).classes, ['1', '2.5']);
       await assert.rejects(classify(named, { config: { problem_type: 'regression' } }), /remove problem_type/);
       await assert.rejects(classify(named, { classes: ['a', 'a'] }), /a name twice/);
@@ -321,8 +317,8 @@ describe('what the built-in programs understand of their data', function () {
       const stale = { problem_type: 'multi_label_classification', finetuning_task: 'sst2', _num_labels: 2 };
       const { config } = await (await classify(named, {}, stale)).exported();
       assert.deepEqual(
-        Object.keys(stale).filter((key) => key in config),
-        [],
+        Object.keys(stale).map((key) => config[key]),
+        ['single_label_classification', undefined, undefined],
       );
     });
   });

@@ -26,7 +26,9 @@ function plainPromptsWarning({ training, text: { plainSources = [] } }: JobToRev
   const edits = plainSources.map(({ number, asChats }) =>
     number === undefined ? `set data: ${asChats}` : `write source ${number} of data as ${asChats}`,
   );
-  const forBaseModel = training.program.builtin === 'dpo' ? '' : ', or set format: prompt-completion';
+  const forBaseModel = ['dpo', 'reward-model'].includes(training.program.builtin ?? '')
+    ? ''
+    : ', or set format: prompt-completion';
   const message =
     'prompts and answers that are strings are trained as plain text, without the chat template; ' +
     `for a base model, ignore this warning${forBaseModel}; ` +

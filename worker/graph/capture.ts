@@ -45,6 +45,7 @@ import type { MetricLayout } from './loss/statistics.ts';
 import { type CaptureRequest, exampleFor, ofOneMicroBatch, outputsOf } from './model.ts';
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
+import { pretrainedParts } from './reference-model.ts';
 import { rejectChangingCalls, traceCall } from './second-call.ts';
 import { applyModel, forward, type Session, withSession } from './session.ts';
 import { guardRandomness } from './trace-guards.ts';
@@ -220,7 +221,7 @@ export async function captureEvaluation<P>(
       const loss = { name: 'loss', ...meanStatistics(terms, request.batchSize) };
       return packStatistics([
         loss,
-        ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed, onCustomMetric }),
+        ...computeMetrics(lossAndMetrics(request.program, tree).metrics, { outputs, objective, fed, onCustomMetric }),
         ...expertImbalance(routings, { objective, fed, batchSize: request.batchSize }),
       ]);
     });
@@ -299,8 +300,13 @@ function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, lis
   const { result: call, routings } = recordRouting(recording, tree, traced);
   recording.isLoss = true;
   const outputs = outputsOf(tree.model, call.result.predictions);
-  const objective = objectiveOf(request.program.loss, outputs, exampleFor(request, tree.model));
+  const objective = objectiveOf(lossAndMetrics(request.program, tree).loss, outputs, exampleFor(request, tree.model));
   return { call, modelInputs, objective, routings };
+}
+
+function lossAndMetrics<P>(program: CaptureRequest<P>['program'], tree: Session['tree']) {
+  const ofModel = program.objectiveOf?.(pretrainedParts(tree).info!.config);
+  return ofModel ?? { loss: program.loss, metrics: program.validation?.metrics };
 }
 
 /** Lists the weights that training changes, through a gradient or through an assignment such as a moving average. */

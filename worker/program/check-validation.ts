@@ -16,6 +16,7 @@ const names = [
   'auc',
   'perplexity',
   'confusionMatrix',
+  'pearsonCorrelation',
   ...builtinLosses,
 ];
 const isKnown = (name: string) => names.includes(name) || isLossName(name) || /^top[1-9]\d*Accuracy$/.test(name);

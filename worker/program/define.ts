@@ -229,6 +229,7 @@ export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDatase
  * - `perplexity` is exp of the mean cross entropy, without weights or label smoothing.
  * - `confusionMatrix` appears only in the training report. The 50th and all later classes share one row and column.
  * - The metrics above are rejected for regression, meaning a loss such as `mse` without a final sigmoid or softmax.
+ * - `pearsonCorrelation` is that of predictions and targets, averaged over the outputs. It is 0 if either is constant.
  * @example
  * const metric: MetricName = 'top3Accuracy';
  */
@@ -244,6 +245,7 @@ export type MetricName =
   | 'auc'
   | 'perplexity'
   | 'confusionMatrix'
+  | 'pearsonCorrelation'
   | LossName;
 
 /**
@@ -366,6 +368,8 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   randomWeights?: readonly string[];
   /** What training minimizes. The penalties of the layers' regularizers are added to this loss. */
   loss: Loss<Y, Prediction>;
+  /** @internal Replaces `loss` and `validation.metrics` in a built-in program whose data decides the model's task. */
+  objectiveOf?: (modelConfig: Readonly<Record<string, unknown>>) => { loss: Loss; metrics: Metrics };
   /** One optimizer for all trainable weights. Must be synchronous. */
   optimizer: (parameters: P) => OptimizerOptions;
   /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */

@@ -71,6 +71,7 @@ const builtins = {
   gpt2: new URL('../builtin/gpt2.ts', import.meta.url),
   'causal-lm': new URL('../builtin/causal-lm.ts', import.meta.url),
   dpo: new URL('../builtin/dpo.ts', import.meta.url),
+  'reward-model': new URL('../builtin/reward-model.ts', import.meta.url),
   'text-classification': new URL('../builtin/text-classification.ts', import.meta.url),
   'image-classification': new URL('../builtin/image-classification.ts', import.meta.url),
 };

@@ -34,10 +34,14 @@ function decodeFooter({ bytes, sizeBytes, selected }: FooterTask): Footer {
 
 /** Reads the metadata of `datasets`, such as `{"info": {"features": {"label": {"names": ["neg", "pos"]}}}}`. */
 function classNamesOf(json = '{}'): Footer['classNames'] {
-  const features: Record<string, { names?: unknown } | null> = JSON.parse(json)?.info?.features ?? {};
+  const features: Record<string, { names?: unknown; feature?: { names?: unknown } } | null> =
+    JSON.parse(json)?.info?.features ?? {};
   const classNames: Footer['classNames'] = new Map();
-  for (const [column, feature] of Object.entries(features))
-    if (Array.isArray(feature?.names)) classNames.set(column, feature.names.map(String));
+  for (const [column, described] of Object.entries(features)) {
+    // A list of classes has its names in `feature`.
+    const names = described?.names ?? described?.feature?.names;
+    if (Array.isArray(names)) classNames.set(column, names.map(String));
+  }
   return classNames;
 }
 

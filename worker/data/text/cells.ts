@@ -64,6 +64,8 @@ export class Cells {
 
   isMapped = (column: string): boolean => typeof this.#columns[column] === 'string';
 
+  isIgnored = (column: string): boolean => this.#columns[column] === false;
+
   /** Whether a cell holds messages rather than text. A CSV file has no lists, so it stores messages as JSON. */
   isChat(column: string): boolean {
     const cell = this.peek(column);

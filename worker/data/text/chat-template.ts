@@ -273,6 +273,11 @@ export class ChatTemplate {
     return rendered === undefined || rendered instanceof Error ? chat.variables : rendered.variables;
   }
 
+  /** Renders all of a chat at once, as a reward model reads it. Throws if the template raises an error. */
+  wholeText(chat: Chat): string {
+    return this.render(this.#inDialect(chat).messages, chat.variables);
+  }
+
   #firstAnswerOf(chat: Chat) {
     const at = promptLengthOf(chat);
     return at < 0 ? undefined : answerAt(this.#inDialect(chat), at);

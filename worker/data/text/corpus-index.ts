@@ -12,6 +12,8 @@ import { type CorpusIndex, sequenceKinds } from './packing.ts';
 export interface Description {
   formats: TextFormat[];
   hasChats: boolean;
+  /** Whether the model gives each text one set of scores, as a classifier or a reward model does. */
+  isScored: boolean;
   /**
    * Whether rows have a prompt column that is trained as plain text, without the chat template. False if most of these
    * prompts have a special token in their own text, because the user has then applied the template already.
@@ -25,7 +27,7 @@ export interface Description {
   remarks: Record<string, number>;
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */
   checksum: number;
-  /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
+  /** The distinct labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
   /** For each of `labels`, the number of its rows, and the highest of their split hashes. */
   labelStatistics: { rows: number; highestHash: number }[];
@@ -45,6 +47,11 @@ export interface RowHashes {
   promptHashes: Float64Array;
 }
 
+export interface RowScores {
+  /** For each row of a scored corpus, its label as a number, or its margin. Empty for other corpora. */
+  scores: Float32Array;
+}
+
 export interface CorpusRequest {
   files: readonly DataFile[];
   tokenizer: Tokenizer;
@@ -54,9 +61,9 @@ export interface CorpusRequest {
 
 /**
  * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
- * its row, its kind, and the two halves of each of the row's four hashes.
+ * its row, its kind, the two halves of each of the row's four hashes, and the bits of the row's score.
  */
-const indexFields = 12;
+const indexFields = 13;
 
 export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => ArrayBufferLike): Uint32Array {
   const all = new Uint32Array(new Memory(parts.reduce((sum, part) => sum + part.byteLength, 0)));
@@ -68,7 +75,10 @@ export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number
   return all;
 }
 
-export function indexOf(entries: Uint32Array, { numRows, formats }: Description): CorpusIndex & RowHashes {
+export function indexOf(
+  entries: Uint32Array,
+  { numRows, formats, isScored }: Description,
+): CorpusIndex & RowHashes & RowScores {
   const count = entries.length / indexFields;
   const field = (offset: number) => {
     const values = new Uint32Array(new SharedArrayBuffer(4 * count));
@@ -82,6 +92,7 @@ export function indexOf(entries: Uint32Array, { numRows, formats }: Description)
   const systemHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
   const hasPairs = formats.includes('preference');
   const promptHashes = new Float64Array(new SharedArrayBuffer(hasPairs ? 8 * numRows : 0)).fill(Number.NaN);
+  const scoreBits = new Uint32Array(new SharedArrayBuffer(isScored ? 4 * numRows : 0));
   const joinHalves = (at: number) => entries[at]! * 2 ** 32 + entries[at + 1]!;
   for (let at = 0; at < entries.length; at += indexFields) {
     const row = entries[at + 2]!;
@@ -89,6 +100,7 @@ export function indexOf(entries: Uint32Array, { numRows, formats }: Description)
     if (entries[at] === 0) continue;
     splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
     systemHashes[row] = joinHalves(at + 8) / 2 ** splitHashBits;
+    if (isScored) scoreBits[row] = entries[at + 12]!;
     if (hasPairs) promptHashes[row] = joinHalves(at + 10) / 2 ** splitHashBits;
   }
   return {
@@ -100,6 +112,7 @@ export function indexOf(entries: Uint32Array, { numRows, formats }: Description)
     splitHashes,
     systemHashes,
     promptHashes,
+    scores: new Float32Array(scoreBits.buffer),
   };
 }
 
@@ -117,12 +130,16 @@ export function hashOf(
 }
 
 export function indexEntries(
-  { sequences, rejected }: EncodedRow,
+  { sequences, rejected, score = 0 }: EncodedRow,
   row: number,
   format: TextFormat,
   hash: number[],
 ): number[] {
   const kind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
   const kindAt = (at: number) => (at < sequences.length - rejected ? kind : sequenceKinds.rejected);
-  return sequences.flatMap((tokens, at) => [tokens.length, firstLabelOf(tokens), row, kindAt(at), ...hash]);
+  // A classifier's text may be cut anywhere, so its first token counts as a label.
+  const firstLabel = (tokens: Uint32Array) =>
+    format === 'classification' ? Math.min(1, tokens.length - 1) : firstLabelOf(tokens);
+  const [scoreBits] = new Uint32Array(Float32Array.of(score).buffer);
+  return sequences.flatMap((tokens, at) => [tokens.length, firstLabel(tokens), row, kindAt(at), ...hash, scoreBits!]);
 }

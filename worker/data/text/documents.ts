@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { classNamed, normalizedLabel } from '../class-names.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { Cells } from './cells.ts';
+import { classifiedRow, isNumber, type LabelFormat, pairColumn, type RowLabel } from './classified-rows.ts';
 import { flagOf, isMessage, jsonOf, reasoningKeys, type Turn, trainingFlags, turnOf } from './messages.ts';
 import { entriesOf, isDict, toJson } from './python-values.ts';
 import { reasoningRemark, remarks } from './remarks.ts';
@@ -43,8 +43,10 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   withoutEnd?: (answer: string) => string;
   /** Whether the rows are from a CSV file, which can store messages only as strings. */
   isCsv?: boolean | undefined;
-  /** For `classification`: the column that holds each row's class, and the allowed classes. */
-  labels?: { column: string; allowed: readonly string[] | undefined };
+  /** Set for `classification`. */
+  labels?: LabelFormat;
+  /** Whether a model scores each side of a preference pair as a whole, instead of predicting its tokens. */
+  scoresPairs?: boolean;
 }
 
 export interface Chat {
@@ -66,8 +68,8 @@ export type Document = { kind: 'text'; text: string } | Completion | Chat;
 
 export type Example =
   | Document
-  | { kind: 'preference'; chosen: Document; rejected: Document }
-  | { kind: 'classified'; text: string }
+  | { kind: 'preference'; chosen: Document; rejected: Document; margin?: number }
+  | ({ kind: 'classified'; text: string; textPair?: string } & RowLabel)
   | { kind: 'untrained'; remark: string };
 
 /** The columns that may be missing from some rows of a file. */
@@ -78,6 +80,7 @@ export const optionalColumns = [
   'input',
   'context',
   'history',
+  'margin',
   ...reasoningKeys,
 ];
 export const standardColumns = [
@@ -91,13 +94,15 @@ export const standardColumns = [
   'chosen',
   'rejected',
   'label',
+  pairColumn,
   ...optionalColumns,
 ];
 
 /** The names of the columns to read from a file. The file need not have all of them. */
 export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
-  const needed = format === 'text' || labels ? [column ?? 'text', labels?.column ?? []].flat() : all;
+  const second = labels?.pairColumn ?? (columns[pairColumn] && pairColumn);
+  const needed = format === 'text' || labels ? [column ?? 'text', second || [], labels?.column ?? []].flat() : all;
   return [...new Set(needed.flatMap((name) => (name in columns ? columns[name] || [] : name)))];
 }
 
@@ -134,10 +139,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat | und
 /** Converts a row to a training example. Throws if the row does not match `format`. */
 export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat): Example {
   const { column, promptColumn, labels } = options;
-  if (format === 'classification') {
-    labelOf(cells, labels!);
-    return { kind: 'classified', text: cells.text(column ?? 'text') };
-  }
+  if (format === 'classification') return { kind: 'classified', ...classifiedRow(cells, column ?? 'text', labels!) };
   if (format === 'text') return { kind: 'text', text: cells.text(column ?? 'text') };
   const prompt = promptColumn ?? 'prompt';
   const completion = column ?? (cells.has('text') && !cells.has('completion') ? 'text' : 'completion');
@@ -162,8 +164,18 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
     case 'prompt-completion':
       return withReasoningColumn(cells, completionOf(cells, prompt, completion, options));
     case 'preference':
-      return preferenceOf(cells, options);
+      return options.scoresPairs ? withMargin(cells, options) : preferenceOf(cells, options);
   }
+}
+
+/** Reads a pair with TRL's `margin`: by how much the chosen answer's reward should exceed the other. */
+function withMargin(cells: Cells, options: RowFormat): Example {
+  const margin = cells.get('margin') ?? '';
+  const pair = preferenceOf(cells, options);
+  if (margin === '' || pair.kind !== 'preference') return pair;
+  const isValid = typeof margin !== 'object' && isNumber(`${margin as string | number}`.trim());
+  if (!isValid) throw cells.error('margin', 'is not a number', 'correct it, or set columns: { margin: false }');
+  return { ...pair, margin: Number(margin) };
 }
 
 const pairColumns = ['chosen', 'rejected'];
@@ -223,8 +235,9 @@ function withReasoningColumn(cells: Cells, document: Completion | Chat): Documen
 export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): string {
   switch (example.kind) {
     case 'text':
-    case 'classified':
       return example.text;
+    case 'classified':
+      return example.text + (example.textPair ?? '');
     case 'completion':
       return example.prompt + example.text;
     case 'chat':
@@ -347,19 +360,6 @@ function alpacaPrompt(cells: Cells): Turn[] {
   );
 }
 
-/** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
-export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat['labels']>): string {
-  const value = cells.get(column) ?? '';
-  if (Array.isArray(value)) throw cells.error(column, 'is a list, but a row can have only one class');
-  const label = typeof value === 'object' || Number.isNaN(value) ? '' : normalizedLabel(`${value as string | number}`);
-  if (label === '') throw cells.error(column, 'has no class');
-  if (allowed !== undefined && classNamed(label, allowed) === undefined)
-    throw new Error(
-      `column ${column} is ${textOf(value)}, and not ${textOf(allowed)}; correct it, or add it to classes`,
-    );
-  return label;
-}
-
 /**
  * Reads a preference pair. As in TRL, the `prompt` column is used only if the prompt and the answers are both text or
  * both messages. Otherwise the prompt is the common prefix of the two answers.
@@ -387,7 +387,11 @@ function preferenceOf(cells: Cells, options: RowFormat): Example {
     throw cells.errorAbout('prompt', 'the row has no prompt, which it needs because other rows are chats');
   const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (cells.isChat(name) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
-  if (prompt === '')
+  // A reward model can compare two texts without a prompt, but another column of text may be the prompt.
+  const mayHoldPrompt = (name: string) => ['string', 'undefined'].includes(typeof cells.peek(name));
+  const needsPrompt =
+    !options.scoresPairs || chosen === '' || (!cells.isIgnored('prompt') && cells.unused.some(mayHoldPrompt));
+  if (prompt === '' && needsPrompt)
     throw cells.errorAbout('prompt', 'the row has no prompt: it lacks that column, and the answers do not begin alike');
   return pair((name) => ({ kind: 'completion', prompt, text: cells.text(name).slice(prompt.length) }));
 }

@@ -20,6 +20,7 @@ import {
   type TextFormat,
 } from './documents.ts';
 import { flagOf } from './messages.ts';
+import { joinTexts } from './special-tokens.ts';
 import { sourceOf } from './tokenizer.ts';
 
 /** This bit is set in a token id if the token is a label, that is, if predicting it counts toward the loss. */
@@ -45,6 +46,10 @@ export interface EncodedRow {
   systemHash?: number;
   /** Identifies the prompt of a preference pair. */
   promptHash?: number;
+  /** The label of a classifier's row. */
+  label?: string;
+  /** The label as a number, or the margin of a scored pair. */
+  score?: number;
   /** The summary counts the rows that have each remark. */
   remarks: string[];
   /** The value of a column `label` that nothing has used: true, false, or `other` if it is not a flag. */
@@ -80,7 +85,8 @@ export class Encoder {
   }
 
   /**
-   * Tokenizes a row. For classification, one extra token at the end is reserved for the class index.
+   * Tokenizes a row. A row that is classified or scored is one sequence, with an extra token at its end that is
+   * reserved for the label's index. If the row has two texts, `labelBit` marks the token after the first text.
    * @throws ProgramError if the chat template is missing or unusable, and Error if the row is invalid
    */
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
@@ -90,7 +96,7 @@ export class Encoder {
       isTemplated: this.#isTemplated,
       withoutEnd: this.#withoutEnd,
     });
-    const encoded = this.#encodeExample(example, cells.unused);
+    const encoded = this.#encodeExample(example, cells.unused, columns.scoresPairs === true);
     const remarks = [remarkOn(example) ?? []].flat();
     if (format === 'text' || format === 'classification' || example.kind === 'untrained')
       return { ...encoded, remarks };
@@ -110,18 +116,23 @@ export class Encoder {
   readonly #isTemplated = (prompt: string, answer: string) => this.#chatTemplate().isAppliedTo(prompt, answer);
   readonly #withoutEnd = (answer: string) => this.#chatTemplate().withoutEnd(answer);
 
-  #encodeExample(example: Example, unused: string[]): Omit<EncodedRow, 'remarks'> {
+  #encodeExample(example: Example, unused: string[], scoresPairs: boolean): Omit<EncodedRow, 'remarks'> {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
     const splitHash = splitHashOf(splitTextOf(example));
-    if (example.kind === 'classified')
-      return {
-        sequences: [Uint32Array.from([...this.#tokenizer.encode(example.text), labelBit])],
-        rejected: 0,
-        unused,
-        splitHash,
-      };
+    if (example.kind === 'classified') {
+      const { label, score } = example;
+      return { sequences: [this.#classified(example)], rejected: 0, unused, splitHash, label, score };
+    }
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
     const chats = documents.filter(isChat);
+    if (example.kind === 'preference' && scoresPairs) {
+      const [chosen, rejected] = documents.map((document) => this.#wholeIds(document)) as [number[], number[]];
+      const prompt = promptTextOf(example.chosen);
+      for (const chat of chats) unused.push(...new Set(this.#chatTemplate().unusedKeys(chat)));
+      const sequences = [scoredSequence([...chosen, ...rejected], chosen.length)];
+      const promptHash = prompt === '' ? splitHash : splitHashOf(prompt);
+      return { sequences, rejected: 0, unused, splitHash, promptHash, score: example.margin ?? 0 };
+    }
     // DPO compares the two answers of a pair, so both must be rendered with the same template variables.
     const firstVariables = chats.length > 1 ? this.#chatTemplate().sharedVariables(chats) : undefined;
     const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document, firstVariables));
@@ -138,6 +149,23 @@ export class Encoder {
       for (const tokens of pair) for (let at = firstLabelOf(tokens); at >= first; at--) tokens[at]! |= labelBit;
     const promptHash = splitHashOf(promptTextOf(example.chosen));
     return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash, promptHash };
+  }
+
+  #classified({ text, textPair }: Extract<Example, { kind: 'classified' }>): Uint32Array {
+    // As in a pipeline of transformers, an empty second text counts as none.
+    if (!textPair) return scoredSequence(this.#embedded(this.#tokenizer.encode(text)));
+    const texts = [text, textPair].map((each) => this.#tokenizer.encode(each, { addSpecialTokens: false }));
+    const { ids, firstEnd } = joinTexts(sourceOf(this.#tokenizer)!.templates, texts);
+    return scoredSequence(this.#embedded(ids), firstEnd);
+  }
+
+  /** Tokenizes one side of a pair like TRL's `RewardTrainer`. */
+  #wholeIds(document: Document): number[] {
+    const tokens = isChat(document)
+      ? this.#tokenize({ text: this.#chatTemplate().wholeText(document), spans: [] })
+      : this.#plain(document);
+    if (tokens.length === 0) throw new Error('one side of the pair has no tokens');
+    return Array.from(tokens, (token) => token % labelBit);
   }
 
   #encode(document: Document, firstVariables: Variables | undefined): Uint32Array[] {
@@ -262,6 +290,12 @@ export class Encoder {
 export function firstLabelOf(tokens: Uint32Array): number {
   for (let at = 1; at < tokens.length; at++) if (tokens[at]! & labelBit) return at;
   return 0;
+}
+
+function scoredSequence(ids: readonly number[], firstEnd = ids.length): Uint32Array {
+  const tokens = Uint32Array.from([...ids, labelBit]);
+  tokens[firstEnd]! |= labelBit;
+  return tokens;
 }
 
 const isChat = (example: Example) => example.kind === 'chat';

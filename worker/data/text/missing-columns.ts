@@ -80,8 +80,8 @@ function adviceOnColumns(options: RowFormat): string {
       return `for a chat, ${chat}; for plain text or a list of messages, write prompt in place of instruction`;
     }
     case 'classification': {
-      const advice = 'set textColumn to the column of the texts, and labelColumn to the column of the classes';
-      return `${advice}; Hayate classifies one text per row, and not pairs of sentences`;
+      const advice = 'set textColumn to the column of the texts, and labelColumn to the column of the labels';
+      return `${advice}; for pairs of texts, also set textPairColumn`;
     }
     case undefined: {
       const forText = 'for plain text, set columns: { prompt: NAME, completion: NAME } or { text: NAME }';

@@ -184,6 +184,7 @@ async function* parquetRows(file: DataFile, options: RowOptions): AsyncGenerator
 
 /** Returns the name of a `ClassLabel`. -1 marks a row without a label. Other numbers without a name give null. */
 function nameOfClass(label: unknown, names: readonly string[]): unknown {
+  if (Array.isArray(label)) return label.map((each) => nameOfClass(each, names));
   if (typeof label !== 'number') return label;
   return label === -1 && !names.includes('-1') ? label : (names[label] ?? null);
 }

@@ -1,8 +1,6 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatCount, formatInteger, formatPercent, quoted } from '../../format.ts';
-import type { IndexedDataset } from '../../program/define.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { describeClasses } from '../dataset-info.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { listOfFiles } from '../shards/files.ts';
 import { type Corpus, readTokens } from './corpus.ts';
@@ -22,7 +20,6 @@ import {
 } from './packing.ts';
 import { leavingOut, remarks } from './remarks.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
-import { sourceOf } from './tokenizer.ts';
 
 export interface SampleOptions {
   /** The name of the dataset in messages, such as `training data`. */
@@ -83,7 +80,6 @@ export const dependsOnRowLength = ({ shortContextLength = Infinity }: Tokenizer,
   sequenceLength > shortContextLength;
 
 function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, options: SampleOptions): PackedDataset {
-  const paddingStep = dependsOnRowLength(options.tokenizer, options.sequenceLength) ? 0 : 1;
   const getItem = async (index: number) => {
     const { x, y } = sequenceOf(new Uint32Array(), options);
     const positions = new Int32Array(x.length);
@@ -96,10 +92,20 @@ function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, op
         positions[at] = position;
       }
     }
-    for (; at < x.length; at++) positions[at] = Math.max(1, positions[at - 1]! + paddingStep);
+    numberPadding(positions, at, options);
     return { x: { input_ids: x, position_ids: positions }, y };
   };
   return { numSamples: sampleEnds.length, getItem };
+}
+
+/** Sets the positions from `start` on, so that the padding belongs to the last document. */
+export function numberPadding(
+  positions: Int32Array,
+  start: number,
+  { tokenizer, sequenceLength }: SampleOptions,
+): void {
+  const step = dependsOnRowLength(tokenizer, sequenceLength) ? 0 : 1;
+  for (let at = start; at < positions.length; at++) positions[at] = Math.max(1, positions[at - 1]! + step);
 }
 
 /** The number of samples of {@link packedSamples}. */
@@ -117,7 +123,7 @@ export type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>
 
 /** Chooses `sequenceLength` and `maxDocuments` for packing. The length may grow up to `maxLength`. */
 export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: number): SampleShape {
-  if (hasPairs(corpus))
+  if (hasPairs(corpus) && !corpus.isScored)
     return { sequenceLength: options.sequenceLength, maxDocuments: pairPlan(corpus, options).maxDocuments };
   return sharedAcrossThreads(keyOf(`shape up to ${maxLength}`, corpus, options), () => {
     const request = requestOf(corpus, options);
@@ -140,65 +146,7 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
   return { numSamples, getItem: async (index) => sequenceOf(tokensOf(index), options) };
 }
 
-export interface Classes {
-  names: readonly string[];
-  /** Maps each of `corpus.labels` to an index in `names`. If a label maps to -1, its rows are dropped. */
-  classOf: readonly number[];
-  warning?: string | undefined;
-}
-
-/**
- * Returns one sample per row: BERT's inputs for the text, and the class as the target. As in transformers, a truncated
- * text keeps its special tokens, and loses its start if the tokenizer's `truncation_side` is `left`. `classSizes` has
- * the number of samples of each class.
- */
-export function classifiedSamples(
-  corpus: Corpus,
-  options: SampleOptions,
-  classes: Classes,
-): IndexedDataset & { classSizes: readonly number[] } {
-  const { tokenizer, sequenceLength, padId, includes = () => true } = options;
-  const { ends } = corpus;
-  const lengthOf = (row: number) => ends[row]! - (ends[row - 1] ?? 0) - 1;
-  const classOf = (row: number) => classes.classOf[readTokens(corpus, ends[row]! - 1, ends[row]!)[0]! - labelBit]!;
-  const sizes = classes.names.map(() => 0);
-  const included = Uint32Array.from(ends.keys().filter(includes));
-  const rows = included.filter((row) => {
-    const index = classOf(row);
-    if (index >= 0) sizes[index]!++;
-    return index >= 0;
-  });
-  const unlabelled = included.length - rows.length;
-  if (rows.length === 0 && unlabelled > 0)
-    throw new ProgramError('badData', `all rows of the ${options.name} have the label -1; use rows with a class`);
-  const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
-  for (const row of rows) {
-    counts[lengthOf(row) > sequenceLength ? 'cut' : 'kept']++;
-    counts.longest = Math.max(counts.longest, lengthOf(row));
-    counts.positions += Math.min(lengthOf(row), sequenceLength);
-  }
-  const tokensOf = (row: number) => readTokens(corpus, ends[row - 1] ?? 0, ends[row]!);
-  const details = { unlabelled, note: describeClasses(classes.names, sizes), warning: classes.warning };
-  report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1), details);
-  // A tokenizer puts one special token before the text, and its others after the text.
-  const numSpecials = tokenizer.encode('').length;
-  const prefixLength = Math.min(1, numSpecials);
-  const truncatesLeft = sourceOf(tokenizer)?.truncatesLeft === true;
-  const getItem = (index: number) => {
-    const tokens = tokensOf(rows[index]!);
-    const length = Math.min(tokens.length - 1, sequenceLength);
-    const ids = new Int32Array(sequenceLength).fill(padId);
-    const suffixLength = truncatesLeft ? length - prefixLength : numSpecials - prefixLength;
-    ids.set(tokens.subarray(0, length));
-    ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
-    const mask = new Int32Array(sequenceLength).fill(1, 0, length);
-    const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
-    return { x, y: Int32Array.of(classes.classOf[tokens[tokens.length - 1]! - labelBit]!) };
-  };
-  return { numSamples: rows.length, getItem, classSizes: sizes };
-}
-
-const idOf = (token: number) => token % labelBit;
+export const idOf = (token: number) => token % labelBit;
 const labelOf = (token: number) => (token >= labelBit ? token - labelBit : ignoreIndex);
 
 function sequenceOf(tokens: Uint32Array, { sequenceLength, padId }: SampleOptions) {
@@ -209,7 +157,7 @@ function sequenceOf(tokens: Uint32Array, { sequenceLength, padId }: SampleOption
   return { x, y };
 }
 
-function keyOf(kind: string, { checksum, formats }: Corpus, options: SampleOptions): string {
+export function keyOf(kind: string, { checksum, formats }: Corpus, options: SampleOptions): string {
   return JSON.stringify([kind, checksum, formats, options.name, options.sequenceLength, options.maxDocuments]);
 }
 
@@ -243,13 +191,17 @@ function reported<Plan extends PackingPlan>(corpus: Corpus, options: SampleOptio
 }
 
 /** Records a summary of the kept, truncated and dropped rows. Throws ProgramError if no row is left. */
-function report(
+export function report(
   corpus: Corpus,
   options: SampleOptions,
   counts: SequenceCounts,
   numSamples: number,
   first: () => Uint32Array,
-  { unlabelled = 0, note, warning }: { unlabelled?: number; note?: string; warning?: string | undefined } = {},
+  {
+    unlabelled = 0,
+    note,
+    warning,
+  }: { unlabelled?: number; note?: string | undefined; warning?: string | undefined } = {},
 ) {
   const {
     name,

@@ -7,13 +7,13 @@ import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { type DataScope, dataScope } from '../scope.ts';
 import { type DataFile, emptyDataset } from '../shards/files.ts';
 import { Cells } from './cells.ts';
+import { anyScore, isList } from './classified-rows.ts';
 import { type CorpusRequest, type Description, hashOf, indexEntries, joined } from './corpus-index.ts';
 import {
   columnsOf,
   detectFormat,
   exampleOf,
   labelColumnOf,
-  labelOf,
   optionalColumns,
   type RowFormat,
   type TextFormat,
@@ -29,6 +29,8 @@ const rowsPerRequest = 128;
 export const bytesPerRequest = 256 << 10;
 /** The limit on distinct class labels. A column with more values probably holds something else, such as an id. */
 const maxClasses = 10_000;
+/** The limit on distinct lists of labels, each of which every thread holds in memory. */
+const maxLists = 1_000_000;
 const maxUnusedNames = 64;
 
 export function throttledProgress(): DataScope['progress'] {
@@ -77,9 +79,11 @@ export async function tokenize(
     if (!labels.has(label)) labels.set(label, labels.size);
     const { rows = 0, highestHash = 0 } = labelStatistics[labels.get(label)!] ?? {};
     labelStatistics[labels.get(label)!] = { rows: rows + 1, highestHash: Math.max(highestHash, splitHash) };
-    if (labels.size <= maxClasses) return labels.get(label)!;
-    const problem = `column ${columns.labels!.column} has more than ${maxClasses} distinct values`;
-    throw new ProgramError('badData', `${problem}; set labelColumn to the column of the classes`);
+    const limit = isList(label) ? maxLists : maxClasses;
+    if (rows > 0 || labels.size <= limit) return labels.get(label)!;
+    const problem = `column ${columns.labels!.column} has more than ${limit} distinct values`;
+    const forScores = isList(label) ? '' : ', or for scores set problemType: regression';
+    throw new ProgramError('badData', `${problem}; set labelColumn to the column of the classes${forScores}`);
   };
 
   const flush = async (keep: number) => {
@@ -105,9 +109,12 @@ export async function tokenize(
           skip(missing === undefined ? new SampleError(file, position, each) : withAdvice(row, missing));
           return [];
         }
-        const label = ofRows === 'classification' ? labelOf(new Cells(value, ofFile), ofFile.labels!) : undefined;
+        const { label, score = 0 } = each;
+        // The tokens cover neither a score nor a margin.
+        const isInTokens = label === undefined ? score === 0 : label !== anyScore;
+        if (!isInTokens) checksum = crc32(`${numRows} ${score}`, checksum);
         // Hash the class name instead of the class index, because a class's index differs between datasets.
-        const hash = hashOf(each, label);
+        const hash = hashOf(each, isInTokens ? label : String(score));
         if (label !== undefined)
           each.sequences[0]![each.sequences[0]!.length - 1]! += countLabel(label, each.splitHash);
         const prompt = mayBeChat(ofRows) && !hasChats ? new Cells(value, ofFile).peek('prompt') : undefined;
@@ -187,6 +194,7 @@ export async function tokenize(
   return {
     formats: [...formats],
     hasChats: hasChats === true || hasStringChats,
+    isScored: columns.labels !== undefined || columns.scoresPairs === true,
     hasPlainPrompts: !hasStringChats && prompts.plain > 0 && prompts.plain >= prompts.templated,
     numRows,
     unused: [...unused],
@@ -229,7 +237,11 @@ function withAdvice({ file, position }: Row, explanation: string): SkippedSample
 /** Adapts `columns` to a row's file. A label that the file itself names is never corrupt. */
 function formatOfFile({ isCsv, classNames }: Row, columns: RowFormat): RowFormat {
   const { labels } = columns;
-  return { ...columns, isCsv, ...(labels && classNames && { labels: { ...labels, allowed: undefined } }) };
+  return {
+    ...columns,
+    isCsv,
+    ...(labels && classNames && { labels: { ...labels, allowed: undefined, isNamed: true } }),
+  };
 }
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';

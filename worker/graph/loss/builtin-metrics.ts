@@ -39,6 +39,7 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
   const input = withoutIgnoredLabels(given);
   const [samples = 1] = input.prediction.shape;
   if (isLossName(metric)) return meanStatistics(meanLoss(builtinLoss(metric), input), samples);
+  if (metric === 'pearsonCorrelation') return { formula: 'correlation', sums: moments(input) };
   if (isRegressionLoss(input.term?.fn) && !input.endsWithSigmoid && !input.endsWithSoftmax) {
     const why = `validation.metrics has ${metric}, which needs classes, but ${String(input.term?.fn)} without a final sigmoid or softmax is a regression`;
     throw new GraphError('unsupported', `${why}; use meanAbsoluteError, or with several outputs, a list for each`);
@@ -114,6 +115,41 @@ function meanLoss(fn: BuiltinLoss, input: MetricInput): Mean[] {
   const sparse = fn === 'sparseSoftmaxCrossEntropy' ? y : undefined;
   const target = hasSparseLabels(input) ? (sparse ?? oneHot(y, prediction)) : float(y);
   return fusedLoss({ fn, output: 0, y: 0 }, { y: target, scores: scoreFor(fn), weight: undefined, mask });
+}
+
+const centerBits = 6;
+
+/**
+ * The sums from which the correlation of each output with its target follows. The shape is `[outputs, 12]`. A float32
+ * sum of squares would lose the variance of values that are far from 0, such as years. So each value is split into a
+ * center with few digits, whose products are exact, and a small rest. Each sum has one column for either part.
+ */
+function moments(input: MetricInput): Tensor {
+  if (hasSparseLabels(input))
+    throw new GraphError(
+      'unsupported',
+      'validation.metrics has pearsonCorrelation, but the targets are classes; use accuracy',
+    );
+  const sum = (values: Tensor) => tf.sum(tf.reshape(masked(values, input.mask), [-1, classCount(input)]), 0);
+  const count = sum(tf.ones(input.prediction.shape));
+  const split = (values: Tensor) => {
+    const mean = tf.div(sum(values), tf.maximum(count, 1));
+    const exponent = tf.floor(tf.div(tf.log(tf.add(tf.abs(mean), 1e-9)), Math.LN2));
+    const step = tf.pow(2, tf.sub(exponent, centerBits));
+    const center = tf.mul(tf.round(tf.div(mean, step)), step);
+    return { center, rest: tf.sub(values, center) };
+  };
+  const one = { center: tf.scalar(1), rest: tf.zeros(input.prediction.shape) };
+  const x = split(input.prediction);
+  const y = split(float(input.y));
+  const product = (a: typeof x, b: typeof x) => [
+    tf.mul(count, tf.mul(a.center, b.center)),
+    sum(tf.add(tf.mul(a.rest, tf.add(b.center, b.rest)), tf.mul(a.center, b.rest))),
+  ];
+  return tf.stack(
+    [product(one, one), product(x, one), product(y, one), product(x, x), product(y, y), product(x, y)].flat(),
+    1,
+  );
 }
 
 const isHinge = ({ term }: MetricInput) => term?.fn === 'hinge' || term?.fn === 'squaredHinge';

@@ -55,6 +55,18 @@ describe('metrics', () => {
   const logits = Float32Array.of(0, 1, 5, 4, 0, 1, 1, 0.9, 0.8);
   const classes = Int32Array.of(2, 1, 1);
 
+  it('keep the correlation of values that are far from 0, over batches with other means', async () => {
+    // In each column, x is 0, 1, 2, 3 and y is 0, 2, 1, 3, which correlate by 0.8.
+    const rowsOf = (...values: number[]) =>
+      Float32Array.from(values.flatMap((each) => [each / 8, 2000.1 + each, -each]));
+    const batches = [
+      [2, { x: rowsOf(0, 1), y: rowsOf(0, 2) }],
+      [2, { x: rowsOf(2, 3), y: rowsOf(1, 3) }],
+    ] as const;
+    const { pearsonCorrelation } = await measured(program('mse', ['pearsonCorrelation']), batches);
+    assert.ok(Math.abs(pearsonCorrelation! - 0.8) < 1e-3, String(pearsonCorrelation));
+  });
+
   it('sum the confusion matrix by actual and predicted class, apart from the scalar metrics', async () => {
     const batch = [3, { x: logits, y: classes }] as const;
     const parts = await statistics(program('sparseSoftmaxCrossEntropy', ['confusionMatrix']), [batch, batch]);

@@ -5,6 +5,7 @@
  * - `mean` and `perplexity`: sum and count.
  * - `precision`, `recall` and `f1Score`: true positives, predicted positives and actual positives.
  * - `auc`: a histogram of the negative samples' scores, then a histogram of the positive samples' scores.
+ * - `correlation`: the count, and the sums of x, y, x², y² and xy, each as two terms.
  * - `imbalance`: the token count of each expert. A layer with fewer experts pads its row with negative numbers.
  * - `confusionMatrix`: the count of each predicted class. It has no scalar value.
  */
@@ -15,6 +16,7 @@ export type Formula =
   | 'recall'
   | 'f1Score'
   | 'auc'
+  | 'correlation'
   | 'imbalance'
   | 'confusionMatrix';
 
@@ -51,9 +53,21 @@ export function metricValue(formula: Exclude<Formula, 'confusionMatrix'>, rows: 
       return macroAverage(rows, ([correct = 0, predicted = 0, actual = 0]) => divide(2 * correct, predicted + actual));
     case 'auc':
       return average(rows.flatMap((row) => areaUnderRoc(row) ?? []));
+    case 'correlation':
+      return average(rows.map(correlation));
     case 'imbalance':
       return average(rows.map((row) => divide(Math.max(...row), average(row.filter((count) => count >= 0)))));
   }
+}
+
+function correlation(row: Row): number {
+  const [count = 0, x = 0, y = 0, xx = 0, yy = 0, xy = 0] = [0, 2, 4, 6, 8, 10].map((at) => row[at]! + row[at + 1]!);
+  // A smaller variance than this share of the mean square is only a rounding error.
+  const spread = (sum: number, squares: number) => {
+    const deviations = count * squares - sum ** 2;
+    return deviations > 1e-8 * count * squares ? Math.sqrt(deviations) : 0;
+  };
+  return Math.max(-1, Math.min(1, divide(count * xy - x * y, spread(x, xx) * spread(y, yy))));
 }
 
 /** As in scikit-learn, classes that occur in neither labels nor predictions are omitted. */

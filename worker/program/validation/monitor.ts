@@ -10,7 +10,8 @@ export interface Monitor {
   minDelta: number;
 }
 
-const higherIsBetter = /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score|macro(Precision|Recall|F1Score)|auc)$/;
+const higherIsBetter =
+  /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score|macro(Precision|Recall|F1Score)|auc|pearsonCorrelation)$/;
 
 /**
  * @param names the available metrics

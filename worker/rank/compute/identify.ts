@@ -46,7 +46,7 @@ export async function identify(
     optimizerState: `[${slotNamesOf(optimizer).join(', ')}]`,
     optimizer: summarized(hyperparameters),
     learningRate: summarized(learningRate),
-    loss: summarized(request.program.loss),
+    loss: summarized((request.program.objectiveOf?.(pretrained!.config) ?? request.program).loss),
     monitor: validated ? `${validated.monitor.mode} ${validated.monitor.metric}` : 'none',
   };
   return {

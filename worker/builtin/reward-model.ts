@@ -1,0 +1,104 @@
+import { z } from 'zod';
+import { rankedSamples } from '../data/text/scored-samples.ts';
+import type { Tensor, Tf } from '../engine/tf.ts';
+import { modelError } from '../models/hugging-face/config.ts';
+import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
+import { defineTraining, type IndexedDataset, type SumAndCount } from '../program/define.ts';
+import { turnOffDropout } from './dropout.ts';
+import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { openScorer, textData, textParameters } from './text.ts';
+
+const schema = textParameters.extend({
+  chatTemplate: z.string().optional(),
+  packing: z.boolean().optional(),
+  centerRewardsCoefficient: z.number().min(0).default(0),
+});
+type Parameters = z.output<typeof schema>;
+
+/** Each has a value for each pair that a sample can hold. `centering` repeats `centerRewardsCoefficient`. */
+type Targets = Record<'isPair' | 'margins' | 'centering', Tensor>;
+
+const data = textData<Parameters>({
+  corpusOptions: async (parameters) => ({
+    tokenizer: (await openDecoder(parameters)).tokenizer,
+    format: 'preference',
+    scoresPairs: true,
+  }),
+  isPacked: ({ packing = true }) => packing,
+  packsByDefault: ({ packing }) => packing === undefined,
+  samples(corpus, options, { centerRewardsCoefficient }, { shape: { maxDocuments: slots = 1 } }): IndexedDataset {
+    const { numSamples, getItem } = rankedSamples(corpus, options, slots);
+    const withCentering = (index: number) => {
+      const { x, y } = getItem(index);
+      return { x, y: { ...y, centering: new Float32Array(slots).fill(centerRewardsCoefficient) } };
+    };
+    return { numSamples, getItem: withCentering };
+  },
+});
+
+/** Trains a decoder to score the chosen answer of a pair above the rejected one, like TRL's `RewardTrainer`. */
+export default defineTraining<Parameters, Targets>({
+  parameters: schema.superRefine(checkCombinations),
+  model: async (tf, parameters) => {
+    const { build, config } = await openDecoder(parameters);
+    const { sequenceLength, maxDocuments: pairs = 1 } = (await data.describe(parameters)).shape;
+    const isRewardModel = isTextClassifier(config) && labelsOfConfig(config).length === 1;
+    const model = build(tf, {
+      sequenceLength,
+      packed: true,
+      maxDocuments: 2 * pairs,
+      labels: isRewardModel ? labelsOfConfig(config) : ['reward'],
+      // A pipeline then returns the reward itself, instead of its sigmoid.
+      problemType: 'regression',
+      ...buildOptions(parameters),
+    });
+    await turnOffDropout([model]);
+    return model;
+  },
+  loss: (tf, y, rewards) =>
+    meanOverPairs(tf, y, rewards, (chosen, rejected) => {
+      const perPair = (values: Tensor) => tf.reshape(values, chosen.shape);
+      const ranking = tf.softplus(tf.sub(perPair(y.margins), tf.sub(chosen, rejected)));
+      return tf.add(ranking, tf.mul(perPair(y.centering), tf.square(tf.add(chosen, rejected))));
+    }),
+  optimizer: (parameters) =>
+    optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-3 : 1e-4) }),
+  data: data.training,
+  exampleTargets: async ({ parameters, batchSize }) => {
+    const { maxDocuments: pairs = 1 } = (await data.describe(parameters)).shape;
+    const zeros = () => new Float32Array(batchSize * pairs);
+    return { y: { isPair: zeros(), margins: zeros(), centering: zeros() } };
+  },
+  maxSkippedSamples,
+  validation: {
+    data: data.validation,
+    metrics: [
+      {
+        rewardAccuracy: (tf, y, rewards) =>
+          meanOverPairs(tf, y, rewards, (chosen, rejected) => tf.cast(tf.greater(chosen, rejected), 'float32')),
+        rewardMargin: (tf, y, rewards) => meanOverPairs(tf, y, rewards, (chosen, rejected) => tf.sub(chosen, rejected)),
+      },
+    ],
+    onStart: true,
+    schedule: validationSchedule,
+  },
+});
+
+async function openDecoder(parameters: Parameters) {
+  const { model, isDecoder } = await openScorer(parameters);
+  if (isDecoder) return model;
+  const advice = 'choose a language model, or train this one on scored texts with text-classification';
+  throw modelError(parameters.model, `reward-model needs a decoder, but this model is an encoder; ${advice}`);
+}
+
+/** @param rewards `[batchSize, 2 × pairs, 1]`, with each chosen answer before its rejected one */
+function meanOverPairs(
+  tf: Tf,
+  { isPair }: Targets,
+  rewards: Tensor,
+  valueOf: (chosen: Tensor, rejected: Tensor) => Tensor,
+): SumAndCount {
+  const [batchSize, documents] = rewards.shape as [number, number];
+  const [chosen, rejected] = tf.unstack(tf.reshape(rewards, [batchSize, documents / 2, 2]), 2) as [Tensor, Tensor];
+  return { sum: tf.sum(tf.mul(valueOf(chosen, rejected), tf.reshape(isPair, chosen.shape))), count: tf.sum(isPair) };
+}
