@@ -12,6 +12,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   experts: () => import('./experts/main.ts'),
   'fine-tuning': () => import('./fine-tuning/main.ts'),
   fsdp: () => import('./fsdp/main.ts'),
+  heads: () => import('./heads/main.ts'),
   'large-weights': () => import('./large-weights/main.ts'),
   largest: () => import('./pytorch/largest.ts'),
   'lora-quality': () => import('./lora-quality.ts'),

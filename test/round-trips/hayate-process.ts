@@ -8,6 +8,7 @@ import { parseCommand } from '../../deploy/cli/command.ts';
 import { exportModels } from '../../deploy/cli/export/export.ts';
 import type { Terminal } from '../../deploy/cli/output.ts';
 import { hostFloat32 } from '../../worker/engine/engine.ts';
+import type { ProgramSource } from '../../worker/program/load.ts';
 import { AttemptRunner } from '../../worker/rank/attempt-runner.ts';
 import { readEnvironment } from '../../worker/rank/environment.ts';
 import { credentialsEnv } from '../security/credentials.ts';
@@ -29,12 +30,18 @@ export interface JobRequest {
   name: string;
   steps: number;
   parameters: Record<string, unknown>;
+  /** Default: `causal-lm`. */
+  program?: ProgramSource;
+  /** Default: 4. */
+  globalBatchSize?: number;
 }
 
 export interface JobResult {
   /** The validation losses before and after training. */
   initialLoss: number;
   finalLoss: number;
+  /** All metrics after training. */
+  metrics: Record<string, number>;
   /** The folder of the job's own export. */
   model: string | undefined;
   /** The directory of the job's checkpoints. */
@@ -45,14 +52,14 @@ const credentials = credentialsEnv(mkdtempSync(join(process.cwd(), 'credentials-
 // A port that is not mapped is any free port.
 const environment = readEnvironment({ ...credentials, HAYATE_POD_IP: localPodIp, [hostPortsVariable]: '{}' });
 
-function configOf({ name, steps, parameters }: JobRequest) {
+function configOf({ name, steps, parameters, program = { builtin: 'causal-lm' }, globalBatchSize = 4 }: JobRequest) {
   const document = {
     job: { uid: name, namespace: 'default', name, attempt: 1 },
     rank: 0,
     worldSize: 1,
     peers: [`${name}-w0.${name}.default.svc:29600`],
     device: 'cpu',
-    training: { program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 4, steps },
+    training: { program, parameters, globalBatchSize, steps },
     checkpoint: { directory: 'checkpoints' },
     startupSeconds: 1500,
   };
@@ -89,6 +96,7 @@ async function job(request: JobRequest): Promise<JobResult> {
   return {
     initialLoss: losses[0]!,
     finalLoss: report.validation!.metrics['loss']!,
+    metrics: report.validation!.metrics,
     model: report.model && resolve(folder, report.model),
     checkpoints: join(folder, 'checkpoints', name),
   };

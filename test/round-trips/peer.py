@@ -159,8 +159,7 @@ def check_rounding(folder, exact, dtypes):
         assert is_neighbour.all(), f"{key} is not the rounded tensor of the export in float32"
 
 
-def answer(request):
-    calls = {"build": build, "loss": loss, "loss_with_tokens": loss_with_tokens, "check_rounding": check_rounding}
+def answer(calls, request):
     try:
         return {"result": calls[request.pop("call")](**request)}
     except Exception as error:
@@ -168,10 +167,15 @@ def answer(request):
         return {"error": f"{type(error).__name__} in {Path(place.filename).name}:{place.lineno}: {str(error)[:600]}"}
 
 
-if __name__ == "__main__":
+def serve(*functions):
+    calls = {function.__name__: function for function in functions}
     torch.set_num_threads(1)
     transformers.logging.set_verbosity_error()
     transformers.logging.disable_progress_bar()
     with open(3, "w") as answers:
         for line in sys.stdin:
-            print(json.dumps(answer(json.loads(line))), file=answers, flush=True)
+            print(json.dumps(answer(calls, json.loads(line))), file=answers, flush=True)
+
+
+if __name__ == "__main__":
+    serve(build, loss, loss_with_tokens, check_rounding)

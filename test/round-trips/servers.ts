@@ -70,5 +70,5 @@ export const hayateServer = (folder: string) =>
   new Server([process.execPath, join(import.meta.dirname, 'hayate-process.ts')], folder);
 
 /** Runs transformers, PEFT and TRL. */
-export const peerServer = (folder: string) =>
-  new Server([transformersPython(), '-B', join(import.meta.dirname, 'peer.py')], folder);
+export const peerServer = (folder: string, script = 'peer.py') =>
+  new Server([transformersPython(), '-B', join(import.meta.dirname, script)], folder);

@@ -1,0 +1,40 @@
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { publishedJobs, trainingOf } from './published-jobs.ts';
+import { peerServer } from './servers.ts';
+
+describe('heads on published weights, from a manifest to a pipeline @long', function () {
+  this.timeout(3_600_000);
+  let folder: string;
+  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-published-'))));
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  async function hayate(...args: string[]): Promise<string[]> {
+    const cli = join(import.meta.dirname, '../../deploy/cli/hayate.js');
+    const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: folder });
+    return stdout.trim().split('\n');
+  }
+
+  for (const [name, job] of Object.entries(publishedJobs))
+    it(`${name} has the job's validation metrics in its default export`, async () => {
+      const spec = { workers: { replicas: 1 }, training: { ...trainingOf(job, folder), epochs: 1 } };
+      const manifest = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
+      writeFileSync(join(folder, 'job.yaml'), JSON.stringify(manifest));
+      const { metrics } = JSON.parse((await hayate('run', 'job.yaml', '--json')).at(-1)!).validation;
+      await hayate('export', name);
+      await using peer = peerServer(folder, 'heads.py');
+      const expected = job.task.metricsOf(await peer.call('scores', { export: name, inputs: job.task.inputs }));
+      console.log(`      job ${JSON.stringify(metrics)}, pipeline ${JSON.stringify(expected)}`);
+
+      // A merged export has the type of its base model, and SmolLM2's bfloat16 rounds the weights.
+      const { dtype, ...config } = JSON.parse(readFileSync(join(folder, name, 'config.json'), 'utf8'));
+      const tolerance = dtype === 'float32' ? 2e-4 : 0.03;
+      for (const [metric, value] of Object.entries(expected))
+        assert.ok(Math.abs(metrics[metric] - value) <= tolerance * Math.max(1, Math.abs(value)), metric);
+      if (name === 'cross-encoder') assert.match(config.sbert_ce_default_activation_function, /Identity$/);
+    });
+});
