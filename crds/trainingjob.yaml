@@ -341,6 +341,7 @@ spec:
                             - gpt2
                             - causal-lm
                             - dpo
+                            - reward-model
                             - text-classification
                             - image-classification
                         module:

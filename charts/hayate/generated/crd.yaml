@@ -336,6 +336,7 @@ versions:
                           - gpt2
                           - causal-lm
                           - dpo
+                          - reward-model
                           - text-classification
                           - image-classification
                       module:

@@ -167,9 +167,9 @@ HayateMemoryAbovePlan: |-
 
   - If `measured` exceeds `predicted`, the plan is wrong. Report this bug with the job's manifest.
   - If only `device` exceeds `predicted`, XLA's allocator needs more than usual for padding, fragmentation or the
-    workspaces of libraries. If `device` is also close to `hayate_device_memory_limit_bytes`, set
-    `memory.budget`. A rank then reserves GPU memory for the whole
-    budget, and not only for its plan.
+    workspaces of libraries. If `device` is also close to `hayate_device_memory_limit_bytes`, raise
+    `memory.headroom`, which is what a rank reserves beyond its plan. If the GPU
+    has no room for that, lower `memory.budget`.
 HayateNoLeader: |-
   **Meaning.** The operator has no leader, or Prometheus cannot reach it. Running jobs continue, but no job starts or
   restarts. If the alert has the label `namespace`, use that namespace in these commands:
