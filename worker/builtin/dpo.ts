@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { pairedSamples } from '../data/text/samples.ts';
 import { ignoreIndex } from '../data/text/sequence.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
+import { crossEntropies } from '../graph/loss/cross-entropy.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
@@ -71,9 +72,9 @@ export default defineTraining<Parameters, Targets, Logits>({
 
 /** Returns reward(chosen) − reward(rejected) for each pair, where the implicit reward is β log(π / π_ref). */
 function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Tensor {
-  const isLabel = tf.cast(tf.oneHot(labels, logits[0].shape.at(-1)!), 'float32');
-  const [reference, policy] = logits.map((each) => tf.sum(tf.mul(isLabel, tf.logSoftmax(each)), -1));
-  return tf.sum(tf.mul(weights, tf.sub(policy!, reference!)), -1);
+  const [referenceLosses, policyLosses] = logits.map((each) => crossEntropies(tf, each, labels));
+  const logRatios = tf.sub(referenceLosses!, policyLosses!);
+  return tf.sum(tf.mul(weights, logRatios), -1);
 }
 
 function withWeights(

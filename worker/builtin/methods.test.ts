@@ -4,10 +4,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { allTensors } from '../checkpoint/state-buffer.ts';
 import type { BuildRequest } from '../compile/build.ts';
+import { chunkLoss } from '../compile/rewrites/chunk-loss.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { quantizations } from '../engine/quantized-matrix.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import type { Graph } from '../graph/graph.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../models/export/write-model.ts';
 import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
@@ -95,7 +97,37 @@ describe('fine-tuning methods', function () {
     it("has TRL's losses in micro-batches", async () => {
       const { rows, losses } = reference.dpo['texts']!;
       const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
-      assertClose((await train('wasm', undefined, { microBatchSize: 1 })).losses, losses);
+      for (const lossChunks of [1, 2])
+        assertClose((await train('wasm', undefined, { microBatchSize: 1, lossChunks })).losses, losses);
+    });
+
+    for (const [engine, tag] of [
+      ['wasm', '@integration'],
+      ['xla', '@native'],
+    ] as const)
+      it(`has TRL's losses and the margins of whole logits if its loss is chunked, on ${engine} ${tag}`, async () => {
+        const { rows, losses } = reference.dpo['texts']!;
+        const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
+        const whole = await train(engine, undefined, { lossChunks: 1 });
+        const chunked = await train(engine, undefined, { lossChunks: 3, forwardSegments: 4 });
+        assertClose(chunked.losses, losses);
+        const marginOf = ({ result }: typeof whole) => result.measured.at(-1)!.metrics['rewardMargin']!;
+        assert.ok(marginOf(whole) > 0.1, String(marginOf(whole)));
+        assertClose([marginOf(chunked)], [marginOf(whole)]);
+      });
+
+    it('chunks the heads of both models, with and without LoRA on the head @integration', async () => {
+      for (const lora of [undefined, {}, { targetModules: ['q_proj', 'lm_head'] }]) {
+        const { start: startOn } = await open('dpo', 'llama3', pairs, { lora });
+        const { captured } = (await startOn('wasm')).training;
+        const rowsOfLosses = ({ nodes, values }: Graph) =>
+          nodes
+            .filter(({ kernel }) => kernel.startsWith('SoftmaxCrossEntropy'))
+            .map(({ outputs }) => values[outputs[0]!]!.shape[0]);
+        // The reference's loss, the policy's loss, and the gradient of the latter, for two samples of 16 tokens.
+        assert.deepEqual(rowsOfLosses(captured), [32, 32, 32]);
+        assert.deepEqual(rowsOfLosses(chunkLoss(captured, 4)!), Array(3 * 4).fill(8), JSON.stringify(lora));
+      }
     });
 
     // Micro-batches draw other dropout masks, so the losses agree exactly only without dropout.
@@ -128,6 +160,14 @@ describe('fine-tuning methods', function () {
         const { losses } = await (await open('dpo', model, pairs, { lora })).train('xla', { precision: 'bfloat16' });
         assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7, String(losses[0]));
       });
+
+    it('starts at ln 2 in bfloat16 with a chunked loss, and learns as without chunks @native', async () => {
+      const { train } = await open('dpo', 'llama3', pairs, { lora: {} });
+      const whole = await train('xla', { precision: 'bfloat16' }, { lossChunks: 1 });
+      const { losses } = await train('xla', { precision: 'bfloat16' }, { lossChunks: 4 });
+      assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7 && losses[3]! < Math.LN2 - 0.005, losses.join());
+      assert.ok(Math.abs(losses[3]! - whole.losses[3]!) < 1e-3, `${losses[3]} instead of ${whole.losses[3]}`);
+    });
 
     it('balances the experts of the policy alone, and reports their imbalance @integration', async () => {
       const train = async (more: object) => await (await open('dpo', 'granitemoe', pairs, more)).train();

@@ -4,7 +4,7 @@ import { batchFeeds, dependentsOf, type Graph, inputsOf, isView, type Node, type
 const forwardNodes = (graph: Graph) => graph.nodes.filter(({ role }) => role === 'forward');
 const shapeOf = (graph: Graph, id: ValueId | undefined) => graph.values[id ?? -1]?.shape ?? [];
 
-const reductions = new Set(['Sum', 'Mean', 'Max', 'Min', 'SoftmaxCrossEntropy']);
+const reductions = new Set(['Sum', 'Mean', 'Max', 'Min']);
 const linearKernels = new Set('Add AddN Cast Concat Mean Neg Pack Reshape Sub Sum'.split(' '));
 
 /** Whether the graph reduces the batch to a scalar and then uses it nonlinearly, as RMSE or the Dice loss does. */

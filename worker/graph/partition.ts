@@ -133,13 +133,13 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   let cost = 0;
   let contractions = 0;
   for (const node of forward.slice(0, startOfHead(graph, forward))) {
-    if (node.chunk !== undefined || node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
+    if (node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
     cost += nodeCost(graph, node);
     if (isContraction(node)) contractions += 1;
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
     const produced = node.outputs.filter((id) => activations.has(id) && lastReader.has(id));
     for (const id of produced) live.add(id);
-    if (produced.length === 0 || live.size > maxLiveValues) continue;
+    if (node.chunk !== undefined || produced.length === 0 || live.size > maxLiveValues) continue;
     const liveBytes = [...live].reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
     cuts.push({ after: node, cost, liveBytes, contractions });
   }
@@ -148,11 +148,17 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
 
 /**
  * The index of the output head's first node with logits. That node is usually the last contraction. But if the head has
- * LoRA matrices or trained token rows, the same layer has already multiplied by its frozen weight.
+ * LoRA matrices or trained token rows, the same layer has already multiplied by its frozen weight. A chunked head
+ * starts with its first chunk.
  */
 function startOfHead(graph: Graph, forward: readonly Node[]): number {
   const last = forward.findLast(isContraction);
   if (last === undefined) return 0;
+  if (last.chunk !== undefined) {
+    // A reference model's head may have been chunked too, but other layers follow that head.
+    const endOfBody = forward.findLastIndex((node) => node.chunk === undefined && !node.isLoss && isContraction(node));
+    return forward.findIndex((node, at) => at > endOfBody && node.chunk !== undefined);
+  }
   const frozen = new Set(graph.constants.flatMap(({ value, weight }) => (weight === undefined ? [] : value)));
   const bytesOf = ({ outputs }: Node) => (graph.values[outputs[0]!] as Value).bytes;
   const givesFrozenLogits = (node: Node) =>

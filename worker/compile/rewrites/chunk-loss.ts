@@ -8,7 +8,7 @@ import { GraphEditor } from './graph-editor.ts';
  * A node runs once per chunk of rows. This type says how the node's outputs are then combined. `logits` means that they
  * are not combined, because each output is used only within its chunk.
  */
-type Combination = 'logits' | 'concat' | 'sum' | 'mean';
+type Combination = 'logits' | 'concat' | 'sum';
 
 const elementwise = new Set([
   ...unaryKernels,
@@ -27,48 +27,102 @@ interface Head {
 
 /**
  * Computes the output head, the loss, the metrics and their gradients for one chunk of rows at a time. The logits of
- * the whole batch are thus never in memory (Hsu et al., 2024, "Liger Kernel"). Nothing is recomputed, and only the
- * order of summation changes.
+ * the whole batch are thus never in memory (Hsu et al., 2024, "Liger Kernel"). Only the order of summation changes. The
+ * head of a frozen reference model, as in DPO, is chunked too.
  * @returns undefined if the model does not end with a matmul, if rows depend on each other, or if rows are too few
  */
 export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
   if (chunks === 1) return graph;
-  const matMuls = headMatMuls(graph);
-  if (matMuls.length === 0) return undefined;
-  const chunked = chunkHead(graph, matMuls, chunks);
+  const withReference = chunkReferenceHead(graph, chunks) ?? graph;
+  const last = lastContraction(withReference);
+  const matMuls = last === undefined ? [] : headMatMuls(withReference, last);
   // The matmuls cannot run chunk by chunk if one needs the combined results of another, as in a residual stream. The
   // head is then only the last matmul.
-  return chunked ?? (matMuls.length > 1 ? chunkHead(graph, matMuls.slice(-1), chunks) : undefined);
+  const candidates = matMuls.length > 1 ? [matMuls, matMuls.slice(-1)] : [matMuls];
+  const passes = candidates.map((each) => passesOver(withReference, each, chunks)).find((each) => each !== undefined);
+  return passes && rewrite(withReference, passes, chunks);
 }
 
-function chunkHead(graph: Graph, matMuls: readonly Node[], chunks: number): Graph | undefined {
-  const head = findHead(graph, matMuls);
-  if (head === undefined || head.rows < chunks) return undefined;
-  const results = [...head.nodes].filter(([, combination]) => combination !== 'logits');
-  const later = dependentsOf(
-    graph.nodes,
-    results.map(([node]) => ({ value: outputOf(node) })),
-  );
-  if ([...head.nodes.keys()].flatMap(inputsOf).some((id) => later.has(id))) return undefined;
+/** Chunks a head whose cross entropy has no gradient. Its chunks run at once, so that its input need not be kept. */
+function chunkReferenceHead(graph: Graph, chunks: number): Graph | undefined {
+  const last = lastContraction(graph);
+  const ofLastHead = dependentsOf(graph.nodes, last === undefined ? [] : [{ value: outputOf(last) }]);
+  const loss = graph.nodes.find((node) => node.kernel === 'SoftmaxCrossEntropy' && !ofLastHead.has(outputOf(node)));
+  const matMul = loss && ancestorsOf(graph.nodes, [loss]).findLast((node) => isOfModel(node) && isContraction(node));
+  const passes = matMul && passesOver(graph, headMatMuls(graph, matMul), chunks);
+  const nodes = passes?.flatMap((pass) => [...pass.nodes.keys()]);
+  const isSelfContained = nodes?.every((node) => node.role === 'forward' && !ofLastHead.has(outputOf(node)));
+  return passes && isSelfContained ? rewrite(graph, passes, chunks) : undefined;
+}
 
-  const last = [...head.nodes.keys()].at(-1)!;
-  const { before = [], after = [] } = Object.groupBy(
-    graph.nodes.filter((node) => !head.nodes.has(node)),
-    (node) => (node.id < last.id && !later.has(outputOf(node)) ? 'before' : 'after'),
-  );
+/**
+ * Returns the nodes of each pass over the chunks. One pass is enough for a mean over the rows, and recomputes nothing.
+ * In DPO, however, the gradient of a row depends on the losses of all rows. A second pass then computes the logits
+ * again, together with their gradients.
+ */
+function passesOver(graph: Graph, matMuls: readonly Node[], chunks: number): Head[] | undefined {
+  const head = matMuls.length === 0 ? undefined : findHead(graph, matMuls);
+  if (head === undefined || head.rows < chunks) return undefined;
+  if (!needsOwnResults(graph, head)) return [head];
+  const partOf = (isKept: (node: Node, combination: Combination) => boolean): Head => ({
+    rows: head.rows,
+    nodes: new Map([...head.nodes].filter(([node, combination]) => isKept(node, combination))),
+  });
+  const passes = [
+    partOf(({ role }) => role === 'forward'),
+    partOf(({ role }, combination) => role !== 'forward' || combination === 'logits'),
+  ];
+  return passes.some((pass) => needsOwnResults(graph, pass)) ? undefined : passes;
+}
+
+const resultsOf = (head: Head) => [...head.nodes.keys()].filter((node) => head.nodes.get(node) !== 'logits');
+
+/** Whether a node of `head` needs a result of `head` that is complete only after the last chunk. */
+function needsOwnResults(graph: Graph, head: Head): boolean {
+  const results = resultsOf(head).map((node) => ({ value: outputOf(node) }));
+  const later = dependentsOf(graph.nodes, results);
+  return [...head.nodes.keys()].flatMap(inputsOf).some((id) => later.has(id));
+}
+
+/** Runs the passes where the head's first matmul was. What they need of the later nodes, such as labels, moves up. */
+function rewrite(graph: Graph, passes: readonly Head[], chunks: number): Graph {
   const editor = new GraphEditor(graph);
-  for (const node of before) editor.append(node);
-  const parts = new Map(results.map(([node]): [Node, ValueId[]] => [node, []]));
-  const size = Math.ceil(head.rows / chunks);
-  for (let first = 0; first < head.rows; first += size)
-    emitChunk(editor, head, { chunk: first / size, first, rows: Math.min(size, head.rows - first) }, parts);
-  for (const [node, tensors] of parts) {
-    const { id, shape, dtype } = editor.value(tensors[0] as ValueId);
-    const concat = { kernel: 'Concat', inputs: { tensors }, attrs: { axis: 0 } };
-    editor.replace(node, tensors.length === 1 ? id : editor.emit(node, concat, shape.with(0, head.rows), dtype));
+  const placed = new Set(passes.flatMap(({ nodes }) => [...nodes.keys()]));
+  const [firstMatMul] = placed;
+  const place = (nodes: readonly Node[]) => {
+    for (const node of nodes) {
+      if (!placed.has(node)) editor.append(node);
+      placed.add(node);
+    }
+  };
+  place(graph.nodes.filter(({ id }) => id < firstMatMul!.id));
+  let chunk = graph.nodes.reduce((next, node) => Math.max(next, (node.chunk ?? -1) + 1), 0);
+  for (const pass of passes) {
+    place(ancestorsOf(graph.nodes, [...pass.nodes.keys()]));
+    const parts = new Map(resultsOf(pass).map((node): [Node, ValueId[]] => [node, []]));
+    const size = Math.ceil(pass.rows / chunks);
+    for (let first = 0; first < pass.rows; first += size)
+      emitChunk(editor, pass, { chunk: chunk++, first, rows: Math.min(size, pass.rows - first) }, parts);
+    for (const [node, tensors] of parts) {
+      const { id, shape, dtype } = editor.value(tensors[0] as ValueId);
+      const concat = { kernel: 'Concat', inputs: { tensors }, attrs: { axis: 0 } };
+      editor.replace(node, tensors.length === 1 ? id : editor.emit(node, concat, shape.with(0, pass.rows), dtype));
+    }
   }
-  for (const node of after) editor.append(node);
+  place(graph.nodes);
   return editor.finish();
+}
+
+/** The nodes that `readers` depend on, in the order of `nodes`. */
+function ancestorsOf(nodes: readonly Node[], readers: readonly Node[]): Node[] {
+  const needed = new Set(readers.flatMap(inputsOf));
+  const ancestors: Node[] = [];
+  for (const node of nodes.toReversed()) {
+    if (!node.outputs.some((id) => needed.has(id))) continue;
+    ancestors.push(node);
+    for (const id of inputsOf(node)) needed.add(id);
+  }
+  return ancestors.reverse();
 }
 
 const outputOf = (node: Node) => node.outputs[0] as ValueId;
@@ -76,20 +130,20 @@ const isMatMul = ({ kernel }: Node) => kernel.endsWith('MatMul');
 const rowsOf = (shape: readonly number[]) => elementsOf(shape.slice(0, -1));
 const isOneMatrix = (shape: readonly number[]) => elementsOf(shape.slice(0, -2)) === 1;
 const isOfModel = ({ role, isLoss }: Node) => role === 'forward' && !isLoss;
+const lastContraction = ({ nodes }: Graph) => nodes.findLast((node) => isOfModel(node) && isContraction(node));
 
 /**
- * Finds the matmuls of the output head, in the order of the graph. These are the model's last contraction, and every
- * matmul whose result is combined with it element by element. A plain head has one matmul. LoRA on the head adds a
- * second one, and so do trained token rows.
- * @returns no node if the model's last contraction does not multiply rows by one matrix
+ * Finds the matmuls of an output head, in the order of the graph. These are `last`, and every matmul whose result is
+ * combined with it element by element. A plain head has one matmul. LoRA on the head adds a second one, and so do
+ * trained token rows.
+ * @returns no node if `last` does not multiply rows by one matrix
  */
-function headMatMuls({ nodes, values }: Graph): Node[] {
+function headMatMuls({ nodes, values }: Graph, last: Node): Node[] {
   const shapeOf = (id: unknown) => (values[id as ValueId] as Value).shape;
   const multipliesRows = (node: Node) =>
     isMatMul(node) && !node.attrs['transposeA'] && isOneMatrix(shapeOf(node.inputs['b']));
   const ofModel = nodes.filter(isOfModel);
-  const last = ofModel.findLast(isContraction);
-  if (last === undefined || !multipliesRows(last)) return [];
+  if (!multipliesRows(last)) return [];
   const logitsShape = shapeOf(outputOf(last));
   const isSizeOfLogits = (shape: readonly number[]) =>
     rowsOf(shape) === rowsOf(logitsShape) && shape.at(-1) === logitsShape.at(-1);
@@ -115,7 +169,7 @@ function findHead(graph: Graph, matMuls: readonly Node[]): Head | undefined {
   const combinationOf = (node: Node): Combination | undefined => {
     const { kernel, inputs, attrs } = node;
     const shape = shapeOf(outputOf(node));
-    if (kernel === 'SoftmaxCrossEntropy') return 'mean';
+    if (kernel === 'SoftmaxCrossEntropy') return 'concat';
     if (matMuls.includes(node)) return logits.has(inputs['b']) ? undefined : 'logits';
     if (isMatMul(node)) {
       if (!isMatrix(inputs['b'])) return undefined;
@@ -164,12 +218,10 @@ function emitChunk(
       const attrs = { begin: [first, ...rest.map(() => 0)], size: [rows, ...rest] };
       return editor.emit(origin, { kernel: 'Slice', inputs, attrs }, attrs.size, editor.value(id).dtype);
     };
-    const weighted = (a: ValueId) => editor.scale(origin, a, rows / head.rows);
     const inputs = mapInputs(node, (id) => {
       const { shape } = editor.value(id);
       if (logits.has(id)) return logits.get(id) as ValueId;
-      if (node.kernel.startsWith('SoftmaxCrossEntropy'))
-        return id === node.inputs['dy'] ? weighted(id) : slice(id, shape.slice(1));
+      if (node.kernel.startsWith('SoftmaxCrossEntropy')) return slice(id, shape.slice(1));
       const hasRows = isMatMul(node) ? id === node.inputs['a'] || combination === 'sum' : rowsOf(shape) > 1;
       return hasRows ? slice(id, shape.slice(-1)) : editor.reshape(origin, id, shape.slice(-2));
     });
@@ -184,8 +236,8 @@ function emitChunk(
     else if (combination === 'concat') earlier.push(output);
     else {
       const a = earlier.pop();
-      const b = combination === 'mean' ? weighted(output) : output;
-      earlier.push(a === undefined ? b : editor.emit(origin, { kernel: 'Add', inputs: { a, b }, attrs: {} }, shape));
+      const add = { kernel: 'Add', inputs: { a: a!, b: output }, attrs: {} };
+      earlier.push(a === undefined ? output : editor.emit(origin, add, shape));
     }
   }
 }
@@ -193,7 +245,7 @@ function emitChunk(
 /** The attributes and output shape of `node` for one chunk. Within a chunk, logits have the shape [rows, classes]. */
 function chunkSignature(node: Node, combination: Combination, whole: readonly number[], rows: number) {
   const { attrs } = node;
-  if (combination === 'mean') return { attrs, shape: whole };
+  if (node.kernel === 'SoftmaxCrossEntropy') return { attrs, shape: [rows] };
   if (isMatMul(node) && combination === 'sum') return { attrs, shape: whole.slice(-2) };
   if (isMatMul(node) || combination === 'logits')
     return { attrs: node.kernel === 'Softmax' ? { dim: 1 } : attrs, shape: [rows, ...whole.slice(-1)] };

@@ -16,9 +16,9 @@ describe('fuseReluLimit', () => {
     const backward = fuseReluLimit(await capture('relu6')).nodes.filter(({ role }) => role !== 'forward');
     assert.deepEqual(
       backward.map(({ kernel }) => kernel),
-      ['SoftmaxCrossEntropyGrad', 'BatchNormTrainingGrad'],
+      ['Multiply', 'Reshape', 'Tile', 'SoftmaxCrossEntropyGrad', 'BatchNormTrainingGrad'],
     );
-    assert.partialDeepStrictEqual(backward[1], { inputs: { dy: backward[0]!.outputs[0] }, attrs: { limit: 6 } });
+    assert.partialDeepStrictEqual(backward[4], { inputs: { dy: backward[3]!.outputs[0] }, attrs: { limit: 6 } });
   });
 
   it('does not limit a plain ReLU', async () => {

@@ -59,15 +59,6 @@ export class GraphEditor {
     return id;
   }
 
-  scale(origin: Origin, a: ValueId, factor: number): ValueId {
-    const b = this.emit(
-      origin,
-      { kernel: 'Fill', inputs: {}, attrs: { shape: [], value: factor, dtype: 'float32' } },
-      [],
-    );
-    return this.emit(origin, { kernel: 'Multiply', inputs: { a, b }, attrs: {} }, this.value(a).shape);
-  }
-
   reshape(origin: Origin, x: ValueId, shape: readonly number[]): ValueId {
     const existing = [this.root(x), x].find((id) => this.value(id).shape.join() === shape.join());
     return (

@@ -328,7 +328,7 @@ const layers: KernelCase[] = [
   { kernel: 'Softmax', inputs: { logits: t(3, 5) }, attrs: { dim: 1 } },
   ...[ints(5, 3), positive(3, 5)].flatMap((labels): KernelCase[] => [
     { kernel: 'SoftmaxCrossEntropy', inputs: { logits: t(3, 5), labels } },
-    { kernel: 'SoftmaxCrossEntropyGrad', inputs: { dy: t(), logits: t(3, 5), labels } },
+    { kernel: 'SoftmaxCrossEntropyGrad', inputs: { dy: t(3), logits: t(3, 5), labels } },
   ]),
   { kernel: 'FusedBatchNorm', inputs: { x: t(2, 4, 4, 3), ...statistics }, attrs: { varianceEpsilon: 1e-3 } },
   ...batchNorms,

@@ -209,9 +209,9 @@ function cpuOptionsOf({ isReplicated, calls }: Computation, loopIterations: numb
     // Schedule a chunked loss for low memory. XLA's default scheduler for CPUs interleaves the chunks despite their
     // barriers, so the chunks would save nothing.
     ...(hasLossChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
-    // Keep the fences of a loop that stays unrolled. This pass deletes them before fusion, and the loop's code then
-    // grows with the square of its length.
-    ...(loopIterations > 0 && { xla_disable_hlo_passes: 'cse_barrier_expander' }),
+    // Keep the barriers, which this pass deletes before fusion. Without them, the code of a loop that stays unrolled
+    // grows with the square of its length, and the logits of all chunks of a loss are in memory at once.
+    ...((loopIterations > 0 || hasLossChunks) && { xla_disable_hlo_passes: 'cse_barrier_expander' }),
   };
 }
 

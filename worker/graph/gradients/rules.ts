@@ -131,12 +131,8 @@ const diagonal: GradientRule = ({ dy, inputShape }) => ({
   },
 });
 
-const softmaxCrossEntropy: GradientRule = ({ dy, input, inputShape }) => ({
-  logits: () => {
-    const gradient = run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') });
-    const hasMask = inputShape('mask').length > 0;
-    return hasMask ? tf.mul(gradient, tf.reshape(input('mask'), [-1, 1])) : gradient;
-  },
+const softmaxCrossEntropy: GradientRule = ({ dy, input }) => ({
+  logits: () => run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') }),
 });
 
 /** Gradient rules by kernel name. They apply where the gradient of TensorFlow.js is missing, wrong or inefficient. */

@@ -2,7 +2,8 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import { asGraphError, GraphError } from '../../errors/graph-error.ts';
 import type { LossFunction } from '../../program/define.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
-import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
+import { crossEntropies } from './cross-entropy.ts';
+import { ignoredLabels, type Mask, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
 import type { Padding } from './padding.ts';
@@ -80,21 +81,14 @@ export const fusedLoss: LossOfTerm = (term, input) => {
   const isSoftmax = term.fn === 'softmaxCrossEntropy' || term.fn === 'sparseSoftmaxCrossEntropy';
   if (!isSoftmax || input.y === undefined) return stockLoss(term, input);
   const y = mask !== undefined && input.y.dtype === 'int32' ? maskedLabels(input.y, mask) : input.y;
-  const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
   const isPlain = factor === undefined && (term.labelSmoothing ?? 0) === 0;
   // The fused kernel does not accept sample weights. Multiplying the labels by the weights has the same effect.
   const labels = isPlain
-    ? y
+    ? input.y
     : tf.mul(smoothed(term, oneHot(y, scores)), factor === undefined ? 1 : tf.expandDims(factor, -1));
-  const inputs = {
-    logits: tf.reshape(scores, [-1, classes]),
-    labels: tf.reshape(labels, labels.dtype === 'int32' ? [-1] : [-1, classes]),
-    ...(mask && { mask: tf.reshape(masked(tf.ones(scores.shape.slice(0, -1)), mask), [-1]) }),
-  };
-  const mean = tf.engine().runKernel<Tensor>('SoftmaxCrossEntropy', inputs, {});
-  const rows = scores.size / classes;
-  return [mask === undefined ? mean : { sum: tf.mul(mean, rows), count: unmaskedCount(rows, mask) }];
+  const losses = crossEntropies(tf, scores, ignoredLabels(labels, mask));
+  return [mask === undefined ? tf.mean(losses) : { sum: tf.sum(losses), count: unmaskedCount(losses.size, mask) }];
 };
 
 export const stockLoss: LossOfTerm = (term, { y, scores, weight, mask }) => {

@@ -33,6 +33,12 @@ export function maskedLabels(labels: Tensor, mask: Mask): Tensor {
   return tf.cast(mask === undefined ? labels : masked(tf.cast(labels, 'float32'), mask), 'int32');
 }
 
+/** Gives masked positions the labels that a cross entropy ignores: the index −1, or weights of 0. */
+export function ignoredLabels(labels: Tensor, mask: Mask): Tensor {
+  if (mask === undefined || labels.dtype !== 'int32') return masked(labels, mask);
+  return tf.cast(tf.sub(masked(tf.add(tf.cast(labels, 'float32'), 1), mask), 1), 'int32');
+}
+
 export function unmaskedCount(size: number, mask: Mask): Tensor {
   return mask === undefined ? tf.scalar(size) : tf.mul(tf.sum(mask), size / mask.size);
 }

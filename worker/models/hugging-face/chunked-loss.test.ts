@@ -55,7 +55,7 @@ describe('the chunked loss of a LoRA job', () => {
     try {
       const whole = peakBytes(await buildTraining({ ...request, program, engine, lossChunks: 1 }));
       const chunked = peakBytes(await buildTraining({ ...request, program, engine, lossChunks: 8 }));
-      assert.ok(chunked < 0.75 * whole, `${chunked} of ${whole} bytes`);
+      assert.ok(chunked < 0.3 * whole, `${chunked} of ${whole} bytes`);
     } finally {
       engine.dispose();
     }

@@ -2,36 +2,37 @@ import type { TensorInfo } from '@tensorflow/tfjs-core';
 import type { Device, Inputs, Kernels } from '../device.ts';
 
 /**
- * Mean softmax cross-entropy. `logits` is [rows, classes]. `labels` is sparse (int32 class indices, [rows]) or dense
- * (float32 weights, [rows, classes]). If a row's `mask` is 0, the row has a loss of 0.
+ * The softmax cross-entropy of each row. `logits` is [rows, classes]. `labels` is sparse (int32 class indices, [rows])
+ * or dense (float32 weights, [rows, classes]). A row whose index is out of range has a loss of 0.
  */
-function crossEntropy(device: Device, { logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): TensorInfo {
-  return device.compute([], (target) => {
-    const [rows, classes] = logits.shape as [number, number];
+function crossEntropy(device: Device, { logits, labels }: Inputs<'logits' | 'labels'>): TensorInfo {
+  const [rows, classes] = logits.shape as [number, number];
+  return device.compute([rows], (target) => {
     const x = device.floats(logits);
     const weightOf = weights(device, labels, classes);
-    const counted = mask && device.view(mask);
-    let total = 0;
     for (let at = 0; at < x.length; at += classes) {
-      if (counted?.[at / classes] === 0) continue;
-      const logSum = logSumExp(x, at, classes);
+      let logSum: number | undefined;
+      let total = 0;
       for (let c = 0; c < classes; c++) {
         const weight = weightOf(at, c);
-        if (weight !== 0) total += weight * (logSum - x[at + c]!);
+        if (weight === 0) continue;
+        logSum ??= logSumExp(x, at, classes);
+        total += weight * (logSum - x[at + c]!);
       }
+      target[at / classes] = total;
     }
-    target[0] = total / rows;
   });
 }
 
 /** The gradient with respect to the logits. Recomputes the softmax instead of saving it. */
 function crossEntropyGrad(device: Device, { dy, logits, labels }: Inputs<'dy' | 'logits' | 'labels'>): TensorInfo {
   return device.compute(logits.shape, (target) => {
-    const [rows, classes] = logits.shape as [number, number];
+    const [, classes] = logits.shape as [number, number];
     const x = device.floats(logits);
     const weightOf = weights(device, labels, classes);
-    const scale = device.floats(dy)[0]! / rows;
+    const scales = device.floats(dy);
     for (let at = 0; at < x.length; at += classes) {
+      const scale = scales[at / classes]!;
       const logSum = logSumExp(x, at, classes);
       let mass = 0;
       for (let c = 0; c < classes; c++) mass += weightOf(at, c);

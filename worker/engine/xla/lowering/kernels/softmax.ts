@@ -7,12 +7,10 @@ import {
   gather,
   inBounds,
   log,
-  mean,
   mul,
   negate,
   range,
   reduce,
-  reshape,
   select,
   sizeOf,
   sub,
@@ -51,17 +49,16 @@ function logLikelihoods(logits: Tensor, labels: Tensor): Tensor {
   return select(inBounds(labels, sizeOf(logits, 1)), logSoftmax(logits, selected), 0);
 }
 
-function crossEntropy({ logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): Tensor {
-  const losses = negate(logLikelihoods(logits, labels));
-  return mean(mask === undefined ? losses : select(reshape(mask, losses.shape), losses, 0), [0]);
+function crossEntropy({ logits, labels }: Inputs<'logits' | 'labels'>): Tensor {
+  return negate(logLikelihoods(logits, labels));
 }
 
 function crossEntropyGrad({ dy, logits, labels }: Inputs<'dy' | 'logits' | 'labels'>): Tensor {
-  const [rows, classes] = logits.shape as [number, number];
-  const scale = div(f32(dy), rows);
+  const classes = sizeOf(logits, 1);
   const probabilities = exp(logSoftmax(logits, logits));
-  if (isFloat(labels)) return mul(sub(mul(probabilities, perRow(sum(labels, [1]), logits)), labels), scale);
-  const rowScales = select(inBounds(labels, classes), scale, 0);
+  if (isFloat(labels))
+    return mul(sub(mul(probabilities, perRow(sum(labels, [1]), logits)), labels), perRow(f32(dy), logits));
+  const rowScales = select(inBounds(labels, classes), f32(dy), 0);
   return mul(sub(probabilities, oneHotMask(labels, classes)), perRow(rowScales, logits));
 }
 

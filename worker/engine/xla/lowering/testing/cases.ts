@@ -124,8 +124,8 @@ export const additionalCases: readonly KernelCase[] = [
   of('Multinomial', { logits: { shape: [2, 3], values: [0, 99, 0, 0, 0, 99] } }, { numSamples: 4, seed: 0.3 }),
   of('Range', {}, { start: 5, stop: 1, step: 1, dtype: 'int32' }),
   of('Range', {}, { start: 1, stop: 1, step: 1, dtype: 'int32' }),
-  of('SoftmaxCrossEntropy', { logits, labels: integers(0, -1, 2), mask: floats(1, 1, 0) }),
-  of('SoftmaxCrossEntropyGrad', { dy: t(), logits, labels: integers(0, -1, 2) }),
+  of('SoftmaxCrossEntropy', { logits, labels: integers(0, -1, 2) }),
+  of('SoftmaxCrossEntropyGrad', { dy: t(3), logits, labels: integers(0, -1, 2) }),
   of('SplitV', { x: t(2, 6) }, { numOrSizeSplits: 3, axis: -1 }),
   of('TensorScatterUpdate', {
     tensor: t(3, 4, 2),
