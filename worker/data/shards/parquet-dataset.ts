@@ -3,6 +3,7 @@ import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from './files.ts';
+import { numericColumnsOf, refusingNullAsZero } from './parquet-nulls.ts';
 import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 
 export interface ParquetDatasetOptions<Row> extends FileOptions {
@@ -10,6 +11,8 @@ export interface ParquetDatasetOptions<Row> extends FileOptions {
   map: MapFunction<Row>;
   /** The columns to read. Default: all. */
   columns?: readonly string[];
+  /** A missing value is `null`. Whether a row is corrupt if `map` turns a missing number into 0. Default: `error`. */
+  missing?: 'error' | 'zero';
 }
 
 /**
@@ -30,7 +33,7 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   options: ParquetDatasetOptions<Row>,
 ): Promise<IndexedDataset> {
   checkMap('parquetDataset', options);
-  rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'headers']);
+  rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'missing', 'headers']);
   const files = await openFiles(dataFiles, /\.parquet$/i, options);
   const { readFooter, rowGroups } = await import('./row-groups.ts');
   const skipFile = (error: unknown): undefined => {
@@ -43,5 +46,11 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   warnOfBrokenShards(files.filter((_, at) => footers[at] === undefined).map(({ name }) => name));
   const blocks = files.flatMap((file, at) => [...rowGroups(file, footers[at])]);
   if (blocks.length === 0) throw emptyDataset(files);
-  return new ShardedDataset(blocks, options.map);
+  if (options.missing === 'zero') return new ShardedDataset(blocks, options.map);
+  const { parquetSchema } = await import('hyparquet');
+  const numericColumns = footers.flatMap((footer) => (footer ? numericColumnsOf(parquetSchema(footer.metadata)) : []));
+  return new ShardedDataset(
+    blocks,
+    refusingNullAsZero(options.map as MapFunction<unknown>, [...new Set(numericColumns)]),
+  );
 }
