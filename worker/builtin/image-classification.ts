@@ -11,7 +11,7 @@ import { subdirectories } from '../data/image/listing.ts';
 import { namesHeldOutSplit, refuseSplitsAsClasses } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
 import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
-import { isRemote, listOfFiles } from '../data/shards/files.ts';
+import { listOfFiles } from '../data/shards/files.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
@@ -33,34 +33,48 @@ import {
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
+import { isParquet, parquetClasses, parquetImages } from './parquet-images.ts';
 import { resumedSpellings } from './resumed-job.ts';
+import { locationOf, source } from './sources.ts';
 
-const neededFolder = 'a folder with one subdirectory per class';
-const otherSources = 'Hayate reads no images from Parquet files, URLs or the Hub, so save such images in a folder';
-const folderParameter = z.string(`must be the path of ${neededFolder}; ${otherSources}`);
+const neededData = 'Parquet files or a folder with one subdirectory per class';
+const imageSource = z.union(
+  [z.string(), source.pick({ path: true, subset: true, split: true })],
+  `must be the location of ${neededData}, or have path and any of subset and split`,
+);
 
 const schema = fineTuningParameters.extend({
-  data: folderParameter,
-  validationData: folderParameter.optional(),
+  data: imageSource,
+  validationData: imageSource.optional(),
+  imageColumn: z.string().optional(),
+  labelColumn: z.string().optional(),
   classes: classesParameter,
   augment: z.boolean().optional(),
 });
-type Parameters = z.output<typeof schema>;
+type GivenParameters = z.output<typeof schema>;
+type Parameters = ReturnType<typeof withLocations>;
 
-/** Fine-tunes ViT or ResNet on a folder with one subdirectory per class. */
+/** Replaces each dataset on the Hub by the URL of its files. */
+function withLocations({ data, validationData, ...others }: GivenParameters) {
+  const locate = (given: GivenParameters['data']) => (typeof given === 'string' ? given : locationOf(given));
+  return { ...others, data: locate(data), validationData: validationData && locate(validationData) };
+}
+
+/** Fine-tunes ViT or ResNet on a folder with one subdirectory per class, or on Parquet files. */
 export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
-  model: async (tf, parameters) => {
+  model: async (tf, given) => {
+    const parameters = withLocations(given);
     const labels = await labelsOf(parameters);
     return (await openImageModel(parameters)).build(tf, { labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
-  data: ({ parameters }) => dataset('training', parameters),
+  data: ({ parameters }) => dataset('training', withLocations(parameters)),
   maxSkippedSamples,
   validation: {
     async data({ parameters }) {
-      const images = await dataset('validation', parameters);
+      const images = await dataset('validation', withLocations(parameters));
       warnOfUnvalidatedClasses(parameters, 'image');
       return images;
     },
@@ -77,30 +91,32 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
-/** Returns the model's classes. A dry run assumes two classes if the folder may exist only on the cluster. */
+/** Returns the model's classes. A dry run assumes two classes if the data may exist only on the cluster. */
 async function labelsOf(parameters: Parameters): Promise<string[]> {
   const { data, classes } = parameters;
   const isDryRun = !(configVariable in dataScope().host.env);
-  if (isDryRun && isAbsolute(data) && !existsSync(data)) return classes ?? ['LABEL_0', 'LABEL_1'];
+  const assumed = classes ?? ['LABEL_0', 'LABEL_1'];
+  // The program's `data` function reports the same error later.
+  if (isDryRun && isParquet(data)) return (await classesOf(parameters).catch(() => undefined)) ?? assumed;
+  if (isDryRun && isAbsolute(data) && !existsSync(data)) return assumed;
   return (await classesOf(parameters)) ?? distinctNames(subdirectories(data));
 }
 
-/** Throws ProgramError if `path` is a URL or a file, or does not exist. */
+/** Throws ProgramError if `path` is a file, or does not exist. */
 function requireFolder(path: string): void {
-  const refusal = (problem: string) => `${path} ${problem}, but ${neededFolder} is needed`;
-  if (isRemote(path)) throw new ProgramError('badData', `${refusal('is a URL')}; ${otherSources}`);
+  const refusal = (problem: string) => `${path} ${problem}, but ${neededData} are needed`;
   try {
     if (statSync(path).isDirectory()) return;
   } catch (cause) {
     const { code, syscall } = cause as NodeJS.ErrnoException;
     // Other errors are reported when the folder is listed.
     if (code !== 'ENOENT') return;
-    // A relative path may be the name of a dataset on the Hub.
-    const advice = isAbsolute(path) ? '' : `; ${otherSources}; for a folder beside the manifest, write ./${path}`;
+    const onHub = `for a dataset on the Hub, write { path: ${path}, split: train }`;
+    const advice = isAbsolute(path) ? '' : `; ${onHub}; for a folder beside the manifest, write ./${path}`;
     // `hayate validate` tolerates an error with a `syscall` and shows its message, as the folder may be on the cluster.
     throw Object.assign(new ProgramError('readFailed', refusal('does not exist') + advice), { syscall });
   }
-  throw new ProgramError('badData', `${refusal('is a file')}; ${otherSources}`);
+  throw new ProgramError('badData', refusal('is a file of another kind'));
 }
 
 /**
@@ -109,8 +125,10 @@ function requireFolder(path: string): void {
  */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
-  requireFolder(parameters.data);
   const { data } = parameters;
+  const knownClasses = async () => pretrainedLabels((await openImageModel(parameters)).config);
+  if (isParquet(data)) return await parquetClasses(parameters, (await knownClasses()) ?? []);
+  requireFolder(data);
   const spellings = subdirectories(data);
   const resumed = await resumedSpellings(spellings);
   if (resumed !== undefined) return resumed;
@@ -118,7 +136,7 @@ async function classesOf(parameters: Parameters): Promise<string[] | undefined> 
   const heldOut = heldOutFolderOf(parameters);
   const found = all.filter((name) => name !== heldOut);
   checkClassFolders(data, found);
-  const known = pretrainedLabels((await openImageModel(parameters)).config);
+  const known = await knownClasses();
   refuseAlikeClasses(found, data, [known ?? []]);
   if (isDeepStrictEqual(known?.toSorted(), found.toSorted())) return known;
   return found.length < all.length ? found : undefined;
@@ -171,6 +189,8 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const transforms = (await openImageModel(parameters)).imageTransforms({
     augment: augment === true && split === 'training',
   });
+  if (isParquet(split === 'validation' ? (validationData ?? data) : data))
+    return await parquetImages(split, parameters, await labelsOf(parameters), transforms);
   const open = (folder: string) => {
     requireFolder(folder);
     return imageFolder(folder, { transforms, ...(classes && { classes }) });

@@ -14,7 +14,7 @@ const hubName = /^\w[\w.-]*\/\w[\w.-]*$/;
 const hubFolder = z.string().regex(/^\w[\w.-]*$/, 'must be a name, such as train; maxRows limits the rows');
 const columnName = z.union([z.string().min(1), z.literal(false)], "must be a column's name, or false to ignore it");
 
-const source = z.strictObject(
+export const source = z.strictObject(
   {
     path: z.string('must be the location of the data'),
     subset: hubFolder.optional(),

@@ -373,11 +373,12 @@ describe('what the built-in programs understand of their data', function () {
       await assert.rejects(classify(labelled), /has a metadata.csv/);
     });
 
-    it('says that it needs a folder, and can be validated without one that is on the cluster', async () => {
+    it('says what data it needs, and can be validated without a folder that is on the cluster', async () => {
       const needed = /a folder with one subdirectory per class/;
       const folder = folderOf('a', 'cat', 'dog');
-      const file = server.write('a.parquet', '');
-      for (const wrong of [file, server.path('absent'), 'owner/beans', 'hf://datasets/a/b/*', { path: 'a/b' }])
+      const file = server.write('a.zip', '');
+      await assert.rejects(classify('owner/beans'), /write \{ path: owner\/beans, split: train \}/);
+      for (const wrong of [file, server.path('absent'), 'owner/beans', { name: 'a/b' }])
         for (const more of [{}, { classes: ['cat', 'dog'] }]) {
           await assert.rejects(classify(folder, { ...more, data: wrong }), needed);
           await assert.rejects(classify(folder, { ...more, validationData: wrong }), needed);

@@ -12,12 +12,12 @@ import { formatInteger, formatPercent } from '../format.ts';
 export const splitHashBits = 48;
 
 /** Hashes the text of a row, or the name of an image, to a uniformly distributed number from 0 to below 1. */
-export function splitHashOf(content: string): number {
+export function splitHashOf(content: string | Uint8Array): number {
   const digest = createHash('sha256').update(content).digest();
   return digest.readUIntBE(0, splitHashBits / 8) / 2 ** splitHashBits;
 }
 
-const copiesOf = { row: 'rows with the same text', image: 'images with the same name' };
+const copiesOf = { row: 'rows with the same text', image: 'images with the same name or bytes' };
 
 export interface ContentSplit {
   /** The boundary: rows with a lower hash are validated. It is 0 if all rows are trained. */

@@ -41,7 +41,7 @@ export interface ImageFolder extends IndexedDataset {
   getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
 }
 
-const maxFileBytes = 256 << 20;
+export const maxImageFileBytes = 256 << 20;
 
 /**
  * A dataset of the images below `folder/CLASS/`, with the files and labels of PyTorch's `ImageFolder`. `x` is the
@@ -69,7 +69,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const cache = cacheBytes > 0 ? sharedAcrossThreads(key, () => createCache(numSamples, cacheBytes)) : undefined;
   const load = async (file: string, index: number, random: (() => number) | undefined) => {
     // Read synchronously, because asynchronous reads would queue behind the image decoders in libuv's thread pool.
-    const read = () => readListed(file, maxFileBytes, root);
+    const read = () => readListed(file, maxImageFileBytes, root);
     if (cache === undefined) return applyTransforms(read(), transforms, random);
     const image = readCache(cache, index) ?? (await applyTransforms(read(), cached));
     writeCache(cache, index, image);
@@ -80,16 +80,25 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
     const label = listing.labels[index];
     if (label === undefined) throw new RangeError(`${root} has ${numSamples} images, but none with index ${index}`);
     const file = path.join(root, pathAt(listing, index));
-    try {
-      const image = await withDecoderSlot(() => load(file, index, random));
-      return { x: toPixels(image, transforms), y: Int32Array.of(label) };
-    } catch (error) {
-      if (error instanceof ProgramError) throw error;
-      if (error instanceof OutsideFolderError) throw new ProgramError('readFailed', error.message);
-      throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
-    }
+    const x = await loadImage({ file, position: `sample ${index}` }, transforms, () => load(file, index, random));
+    return { x, y: Int32Array.of(label) };
   };
   return { numSamples, getItem, classes, ignored: listing.ignored, pathOf: (index) => pathAt(listing, index) };
+}
+
+/** Runs `decode` once a decoder is free. @throws SampleError if the image is corrupt */
+export async function loadImage(
+  { file, position }: Pick<SampleError, 'file' | 'position'>,
+  transforms: readonly Transform[],
+  decode: () => ReturnType<typeof applyTransforms>,
+): Promise<Pixels> {
+  try {
+    return toPixels(await withDecoderSlot(decode), transforms);
+  } catch (error) {
+    if (error instanceof ProgramError) throw error;
+    if (error instanceof OutsideFolderError) throw new ProgramError('readFailed', error.message);
+    throw asUnavailable(file, error) ?? new SampleError(file, position, error);
+  }
 }
 
 /** The dataset's fingerprint includes the sizes of only this many files, since `stat` is slow on network storage. */
@@ -120,7 +129,7 @@ export async function findDeepGrayImage(
   for (const at of spread(candidates.length, checkedFiles)) {
     const file = pathOf(candidates[at]!);
     try {
-      if (await isDeepGray(readListed(path.join(root, file), maxFileBytes, root))) return file;
+      if (await isDeepGray(readListed(path.join(root, file), maxImageFileBytes, root))) return file;
     } catch {
       // The error is reported when the image is loaded as a sample.
     }

@@ -65,6 +65,22 @@ export function listImages(root: string, classes: readonly string[]): Listing {
   return { ...pack(files, labels), empty, ignored };
 }
 
+/** Whether a folder has Parquet files, and no image in any subdirectory. The search ends at the first image. */
+export function hasOnlyParquet(root: string): boolean {
+  let hasParquet = readdirSync(root).some(isParquetData);
+  const visits = new Map<string, number>();
+  for (const directory of subdirectories(root)) {
+    for (const [, files] of walk(root, directory, [realpathSync.native(root)], visits)) {
+      if (files.some((name) => extensions.test(name))) return false;
+      hasParquet ||= files.some(isParquetData);
+    }
+  }
+  return hasParquet;
+}
+
+/** A `metadata.parquet` only describes the image files beside it. */
+const isParquetData = (name: string) => /\.parquet$/i.test(name) && name !== 'metadata.parquet';
+
 export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, globSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -280,4 +281,21 @@ export async function mapFiles<T>(files: readonly DataFile[], read: (file: DataF
 export function emptyDataset(files: readonly DataFile[]): ProgramError {
   const others = files.length > 1 ? ` or the ${files.length - 1} other files` : '';
   return new ProgramError('badData', `the dataset is empty: there are no samples in ${files[0]?.name}${others}`);
+}
+
+/**
+ * Returns a string that changes whenever the file's content changes. The string contains the version that the storage
+ * reports, such as a strong ETag. If there is no version, it contains a hash of the content.
+ */
+export async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
+  return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
+}
+
+export async function hashFile(file: DataFile, onRead?: () => void): Promise<string> {
+  const hash = createHash('sha256');
+  for await (const chunk of file.stream()) {
+    hash.update(chunk);
+    onRead?.();
+  }
+  return hash.digest('hex');
 }

@@ -6,7 +6,7 @@ import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { askRank0 } from '../../io/hub/rank0.ts';
 import { dataScope } from '../scope.ts';
-import { type DataFile, isRemote, mapFiles } from '../shards/files.ts';
+import { type DataFile, hashFile, isRemote, mapFiles, versionOf } from '../shards/files.ts';
 import { type CorpusRequest, type Description, indexOf } from './corpus-index.ts';
 import { EncoderPool, type EncoderSetup, maxEncoderThreads } from './encoder-pool.ts';
 import {
@@ -136,21 +136,4 @@ async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
   } finally {
     clearInterval(timer);
   }
-}
-
-/**
- * Returns a string that changes whenever the file's content changes. The string contains the version that the storage
- * reports, such as a strong ETag. If there is no version, it contains a hash of the content.
- */
-async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
-  return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
-}
-
-async function hashFile(file: DataFile, onRead?: () => void): Promise<string> {
-  const hash = createHash('sha256');
-  for await (const chunk of file.stream()) {
-    hash.update(chunk);
-    onRead?.();
-  }
-  return hash.digest('hex');
 }

@@ -1,0 +1,227 @@
+import { createHash } from 'node:crypto';
+import { appendFileSync, closeSync, existsSync, openSync, readFileSync, readSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { version } from '@hayate/crds/version.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { confine, OutsideFolderError, readConfined } from '../../io/local-files.ts';
+import { normalizedLabel } from '../class-names.ts';
+import { splitHashOf } from '../content-split.ts';
+import { SampleError, type SkippedSample } from '../sample-error.ts';
+import { dataScope } from '../scope.ts';
+import { type DataFile, isRemote, mapFiles, versionOf } from '../shards/files.ts';
+import { unboxed } from '../text/python-values.ts';
+import { type Row, readRows } from '../text/rows.ts';
+import { cachedFolder, tokenCacheDirectory } from '../text/token-cache.ts';
+import { throttledProgress } from '../text/tokenize-files.ts';
+import { maxImageFileBytes } from './folder.ts';
+
+export interface ImageColumns {
+  imageColumn: string;
+  labelColumn: string;
+  /** For each file, the classes that it names for its label column, if it does. */
+  classLists: (string[] | undefined)[];
+}
+
+/**
+ * Finds the columns of Parquet files that `datasets` has written.
+ * @throws ProgramError if a column is missing, or if several columns could be meant
+ */
+export async function findImageColumns(
+  files: readonly DataFile[],
+  given: Record<'imageColumn' | 'labelColumn', string | undefined>,
+): Promise<ImageColumns> {
+  const [{ readFooter }, { parquetSchema }] = await Promise.all([
+    import('../shards/row-groups.ts'),
+    import('hyparquet'),
+  ]);
+  const footers = await mapFiles(files, (file) => readFooter(file));
+  const { metadata, allColumns, classNames } = footers[0]!;
+  const only = (parameter: keyof typeof given, what: string, candidates: readonly string[]) => {
+    if (candidates.length === 1) return candidates[0]!;
+    const lines = candidates.map((name) => `${parameter}: ${name}`).join(', or ');
+    const problem = `${files[0]!.name} has ${candidates.length === 0 ? 'no column' : 'several columns'} of ${what}`;
+    const advice = candidates.length === 0 ? `${parameter} to one of ${allColumns.join(', ')}` : lines;
+    throw new ProgramError('badData', `${problem}; set ${advice}`);
+  };
+  const imageColumns = parquetSchema(metadata)
+    .children.filter(
+      ({ children }) =>
+        children
+          .map(({ element }) => element.name)
+          .toSorted()
+          .join() === 'bytes,path',
+    )
+    .map(({ element }) => element.name);
+  const usualLabels = allColumns.filter((name) => /^labels?$/.test(name));
+  const imageColumn = given.imageColumn ?? only('imageColumn', 'images', imageColumns);
+  const labelColumns = usualLabels.length > 0 ? usualLabels : [...classNames.keys()];
+  const labelColumn = given.labelColumn ?? only('labelColumn', 'classes', labelColumns);
+  const classLists = footers.map((footer, at) => {
+    const missing = [imageColumn, labelColumn].find((name) => !footer.allColumns.includes(name));
+    if (missing !== undefined)
+      throw new ProgramError(
+        'badData',
+        `${files[at]!.name} has no column ${missing}; it has ${footer.allColumns.join(', ')}`,
+      );
+    const names = footer.classNames.get(labelColumn);
+    const areIndices = names?.every((name, index) => name === String(index));
+    return areIndices ? undefined : names?.map(normalizedLabel);
+  });
+  return { imageColumn, labelColumn, classLists };
+}
+
+/** What the cache keeps of each row, as float64 in this order. */
+const fields = ['endByte', 'label', 'splitHash', 'file', 'row', 'isPath'] as const;
+
+/** Unpacked Parquet files. It can be posted to other threads, which then share `index`. */
+export interface ImageTable {
+  numRows: number;
+  /** The distinct labels, as they are written. */
+  labels: string[];
+  skipped: SkippedSample[];
+  fileNames: string[];
+  folder: string;
+  index: Float64Array;
+}
+
+/** A row's `label` is an index into the table's `labels`. */
+export function fieldOf({ index }: ImageTable, row: number, field: (typeof fields)[number]): number {
+  return index[row * fields.length + fields.indexOf(field)]!;
+}
+
+/**
+ * Copies the encoded images into one file of the local cache. Published datasets are often sorted by class, so training
+ * needs to read any row at any time, which Parquet does not allow.
+ */
+export async function unpackImages(files: readonly DataFile[], columns: ImageColumns): Promise<ImageTable> {
+  const { imageColumn, labelColumn } = columns;
+  const { host } = dataScope();
+  const progress = throttledProgress();
+  const onRead = () => progress('reading');
+  const versions = await mapFiles(files, (file) => versionOf(file, onRead));
+  const key = createHash('sha256')
+    .update(JSON.stringify([version, fields, imageColumn, labelColumn, versions]))
+    .digest('hex');
+  let folder: string;
+  try {
+    const cache = { root: tokenCacheDirectory(host.env), clock: host.clock };
+    folder = await cachedFolder(cache, key, (partial) => writeTable(partial, files, columns, onRead), onRead);
+  } catch (error) {
+    if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
+    const advice = 'set HAYATE_TOKEN_CACHE to a writable directory with room for the Parquet files';
+    throw new DataUnavailableError(`cannot unpack ${files[0]!.name}: ${error.message}; ${advice}`, { cause: error });
+  }
+  const stored = readFileSync(path.join(folder, 'index.bin'));
+  const index = new Float64Array(new SharedArrayBuffer(stored.length));
+  new Uint8Array(index.buffer).set(stored);
+  const { labels, skipped } = JSON.parse(readFileSync(path.join(folder, 'table.json'), 'utf8')) as ImageTable;
+  return {
+    numRows: index.length / fields.length,
+    labels,
+    skipped,
+    fileNames: files.map(({ name }) => name),
+    folder,
+    index,
+  };
+}
+
+async function writeTable(
+  folder: string,
+  files: readonly DataFile[],
+  columns: ImageColumns,
+  onRead: () => void,
+): Promise<void> {
+  const { imageColumn, labelColumn } = columns;
+  const labels = new Map<string, number>();
+  const skipped: SkippedSample[] = [];
+  const skip = ({ file, position, message }: SampleError) => void skipped.push({ file, position, message });
+  const options = { columns: [imageColumn, labelColumn], labelColumn, sampleBy: 'line', skip } as const;
+  const index: number[] = [];
+  const images = openSync(path.join(folder, 'images.bin'), 'w');
+  let endByte = 0;
+  try {
+    for (const [at, file] of files.entries()) {
+      for await (const row of readRows(file, options)) {
+        onRead();
+        const image = imageOf(row, imageColumn);
+        const label = labelOf(row, labelColumn);
+        if (image === undefined || label === undefined) {
+          skip(
+            new SampleError(
+              row.file,
+              row.position,
+              `column ${image === undefined ? imageColumn : labelColumn} is empty`,
+            ),
+          );
+          continue;
+        }
+        appendFileSync(images, image);
+        endByte += Buffer.byteLength(image);
+        if (!labels.has(label)) labels.set(label, labels.size);
+        const rowNumber = Number(row.position.replace('row ', ''));
+        index.push(endByte, labels.get(label)!, splitHashOf(image), at, rowNumber, Number(typeof image === 'string'));
+      }
+    }
+  } finally {
+    closeSync(images);
+  }
+  writeFileSync(path.join(folder, 'index.bin'), Float64Array.from(index));
+  writeFileSync(path.join(folder, 'table.json'), JSON.stringify({ labels: [...labels.keys()], skipped }));
+}
+
+function labelOf({ file, position, value }: Row, column: string): string | undefined {
+  const label = unboxed((value as Record<string, unknown>)[column]) ?? '';
+  const isClass = typeof label === 'string' || typeof label === 'boolean' || Number.isInteger(label);
+  if (isClass) return normalizedLabel(`${label as string}`) || undefined;
+  if (Number.isNaN(label)) return undefined;
+  const problem = `column ${column} of ${file} has ${textOf(label)} in ${position}, but an image has one class`;
+  throw new ProgramError('badData', `${problem}; set labelColumn to a column of names or whole numbers`);
+}
+
+const embedding = "with_format('arrow').map(datasets.table.embed_table_storage, batched=True).to_parquet(FILE)";
+
+/** Returns the encoded image, or the path of its file, which is all that `to_parquet` saves of a folder of images. */
+function imageOf({ file, position, value }: Row, column: string): Uint8Array | string | undefined {
+  const cell = (value as Record<string, unknown>)[column];
+  if (cell === null || cell instanceof Uint8Array) return cell ?? undefined;
+  if (!isObject(cell))
+    throw new ProgramError('badData', `column ${column} of ${file} has no image in ${position}; correct imageColumn`);
+  if (cell['bytes'] instanceof Uint8Array) return cell['bytes'];
+  const named = cell['path'];
+  if (typeof named !== 'string') return undefined;
+  const target = path.resolve(path.dirname(file), named);
+  if (!isRemote(file) && existsSync(target) && isBeside(target, file)) return named;
+  const problem = `${file} has only the paths of its images, and ${textOf(named)} is not a file below its own folder`;
+  throw new ProgramError('badData', `${problem}; save the images in it, with dataset.${embedding}`);
+}
+
+function isBeside(image: string, file: string): boolean {
+  try {
+    confine(image, path.dirname(file));
+    return true;
+  } catch (error) {
+    if (error instanceof OutsideFolderError) return false;
+    throw error;
+  }
+}
+
+export function placeOf(table: ImageTable, row: number): { file: string; position: string } {
+  return { file: table.fileNames[fieldOf(table, row, 'file')]!, position: `row ${fieldOf(table, row, 'row')}` };
+}
+
+/** Returns the encoded image of a row. */
+export function readImage(table: ImageTable, row: number): Buffer {
+  const startByte = row === 0 ? 0 : fieldOf(table, row - 1, 'endByte');
+  const bytes = Buffer.alloc(fieldOf(table, row, 'endByte') - startByte);
+  const images = openSync(path.join(table.folder, 'images.bin'), 'r');
+  try {
+    readSync(images, bytes, 0, bytes.length, startByte);
+  } finally {
+    closeSync(images);
+  }
+  if (fieldOf(table, row, 'isPath') === 0) return bytes;
+  const folder = path.dirname(placeOf(table, row).file);
+  return readConfined(path.resolve(folder, bytes.toString()), maxImageFileBytes, folder);
+}
