@@ -1,7 +1,7 @@
 """README's chat example with TRL's SFTTrainer, for `npm run bench -- startup`. Usage: python trl_chat.py CHATS.jsonl
 
-It does about the same work as Hayate's two workers together: 12 steps on two samples of 128 tokens, where Hayate takes
-11, and before and after them a validation on two samples and three greedy completions.
+It does about the same work as Hayate's two workers together: 11 steps on two samples of 128 tokens, and before and
+after them a validation on two samples and three greedy completions.
 """
 
 import json
@@ -19,7 +19,7 @@ chats = [json.loads(line) for line in open(sys.argv[1])]
 held_out = chats[-3:]
 tokenizer = transformers.AutoTokenizer.from_pretrained(MODEL)
 settings = trl.SFTConfig(
-    "adapter", max_steps=12, per_device_train_batch_size=2, max_length=128, pad_to_multiple_of=128, learning_rate=3e-3,
+    "adapter", max_steps=11, per_device_train_batch_size=2, max_length=128, pad_to_multiple_of=128, learning_rate=3e-3,
     use_cpu=True, bf16=False, gradient_checkpointing=False, report_to=[], disable_tqdm=True,
 )  # fmt: skip
 trainer = trl.SFTTrainer(
