@@ -95,6 +95,7 @@ describe("the files of a job's model @e2e", function () {
   const parametersOf: Record<string, () => object> = {
     'causal-lm': () => ({ ...tuning, model: chatModel(), data: rows(chat) }),
     dpo: () => ({ ...tuning, model: chatModel(), data: rows(pair) }),
+    'reward-model': () => ({ ...tuning, model: chatModel(), data: rows(pair) }),
     'text-classification': () => ({ ...tuning, model: encoder(), data: rows(labelled) }),
     'image-classification': () => ({ ...tuning, model: fixture('vit'), data: images() }),
     gpt2() {

@@ -40,6 +40,11 @@ const decoder = (config: object): Model => ({
   batchSize: 2,
 });
 const labels = ['a', 'b', 'c'];
+const encoder = (config: Model['config']): Model => ({
+  config,
+  options: { sequenceLength: 512, labels, attentionDropout: 0 },
+  batchSize: 32,
+});
 
 /** Published widths with few layers. Settings that are omitted have the defaults of transformers. */
 const models: Readonly<Record<string, Model>> = {
@@ -97,11 +102,10 @@ const models: Readonly<Record<string, Model>> = {
   }),
   gpt_oss: decoder({ num_local_experts: 32 }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
-  bert: {
-    config: { num_hidden_layers: 2 },
-    options: { sequenceLength: 512, labels, attentionDropout: 0 },
-    batchSize: 32,
-  },
+  bert: encoder({ num_hidden_layers: 2 }),
+  roberta: encoder({ num_hidden_layers: 2, max_position_embeddings: 514 }),
+  'xlm-roberta': encoder({ num_hidden_layers: 2, max_position_embeddings: 514, vocab_size: 250_002 }),
+  distilbert: encoder({ n_layers: 2 }),
   vit: { config: { num_hidden_layers: 2 }, options: { labels }, batchSize: 64 },
   resnet: { config: { depths: [1, 1], hidden_sizes: [256, 512] }, options: { labels }, batchSize: 64 },
 };

@@ -4,6 +4,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { withCudaPlugin } from '../gpu/cuda-plugin.ts';
 import { publishedJobs, trainingOf } from './published-jobs.ts';
 import { peerServer } from './servers.ts';
 
@@ -13,19 +14,41 @@ describe('heads on published weights, from a manifest to a pipeline @long', func
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-published-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  async function hayate(...args: string[]): Promise<string[]> {
+  async function hayate(args: string[], env = process.env): Promise<string[]> {
     const cli = join(import.meta.dirname, '../../deploy/cli/hayate.js');
-    const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: folder });
+    const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: folder, env });
     return stdout.trim().split('\n');
   }
 
+  function writeManifest(name: string, spec: object): void {
+    const manifest = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
+    writeFileSync(join(folder, 'job.yaml'), JSON.stringify(manifest));
+  }
+
+  async function assertCompiles(training: object, processesPerWorker = 1) {
+    const workers = { replicas: 1, processesPerWorker, resourceName: 'nvidia.com/gpu' };
+    writeManifest('job', { workers, training: { ...training, precision: 'BFloat16', steps: 10 } });
+    const lines = await hayate(['plan', 'job.yaml', '--gpu', 'h200', '--verbose'], await withCudaPlugin(process.env));
+    console.log(lines.join('\n'));
+  }
+
+  for (const [name, job] of Object.entries(publishedJobs))
+    it(`${name} compiles for an H200`, () => assertCompiles(trainingOf(job, folder)));
+
+  it('a reward model of Qwen3-8B compiles for eight H200s', async () => {
+    const parameters = {
+      model: join(import.meta.dirname, '../gpu/qwen3-8b'),
+      data: '/absent.jsonl',
+      sequenceLength: 4096,
+    };
+    await assertCompiles({ program: { builtin: 'reward-model' }, parameters, globalBatchSize: 16 }, 8);
+  });
+
   for (const [name, job] of Object.entries(publishedJobs))
     it(`${name} has the job's validation metrics in its default export`, async () => {
-      const spec = { workers: { replicas: 1 }, training: { ...trainingOf(job, folder), epochs: 1 } };
-      const manifest = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
-      writeFileSync(join(folder, 'job.yaml'), JSON.stringify(manifest));
-      const { metrics } = JSON.parse((await hayate('run', 'job.yaml', '--json')).at(-1)!).validation;
-      await hayate('export', name);
+      writeManifest(name, { workers: { replicas: 1 }, training: { ...trainingOf(job, folder), epochs: 1 } });
+      const { metrics } = JSON.parse((await hayate(['run', 'job.yaml', '--json'])).at(-1)!).validation;
+      await hayate(['export', name]);
       await using peer = peerServer(folder, 'heads.py');
       const expected = job.task.metricsOf(await peer.call('scores', { export: name, inputs: job.task.inputs }));
       console.log(`      job ${JSON.stringify(metrics)}, pipeline ${JSON.stringify(expected)}`);

@@ -45,12 +45,38 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 
   for (const [builtin, model] of [
     ['dpo', 'qwen3'],
+    ['reward-model', 'qwen3'],
     ['text-classification', 'bert'],
+    ['text-classification', 'qwen3'],
   ] as const)
-    it(`validates ${builtin}`, async () => {
+    it(`validates ${builtin} with ${model}`, async () => {
       const { skipped } = await validateJob(jobOf(builtin, model));
       assert.match(skipped.join(), /^its data was not checked: ENOENT/);
     });
+
+  it('warns of a program whose Hugging Face model will have no export, unless that is a whole backbone', async () => {
+    const warningsOf = async (name: string, outputs: string) => {
+      const run = jobOf('dpo', 'llama3');
+      const module = join(folder, name);
+      const source = `import { applyLayers, defineTraining, fromPretrained } from 'hayate';
+        const { build } = await fromPretrained(${JSON.stringify(folder)});
+        export default defineTraining({
+          model(tf) {
+            const { inputs, outputs: [hidden] } = build(tf, { sequenceLength: 1, head: 'none' });
+            return tf.model({ inputs, outputs: ${outputs} });
+          },
+          loss: 'meanSquaredError',
+          optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+          data: () => ({ numSamples: 2, x: new Int32Array(2), y: new Float32Array(16) }),
+        });`;
+      writeFileSync(module, source);
+      Object.assign(run.job.spec.training, { program: { module }, parameters: {} });
+      return (await validateJob(run)).warnings.join();
+    };
+    assert.equal(await warningsOf('whole.ts', 'hidden'), '');
+    const withLayer = "applyLayers(hidden, tf.layers.dense({ name: 'tags', units: 8 }))";
+    assert.match(await warningsOf('tagger.ts', withLayer), /no Hugging Face export, because .* added or removed tags/);
+  });
 
   it('accepts the loss of dpo if the ranks do not divide the batch', async () => {
     const run = jobOf('dpo', 'qwen3');

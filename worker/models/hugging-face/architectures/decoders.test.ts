@@ -61,7 +61,7 @@ describe('the docs of Hugging Face models', () => {
   const page = readPage('reference/models.md');
 
   const table = page.slice(page.indexOf('## Supported models'), page.indexOf('## Notes on single models'));
-  const rows = Array.from(table.matchAll(/^\| (\w[^|]*?) +\| `(\w+)`/gm), ([, family, type]) => ({ family, type }));
+  const rows = Array.from(table.matchAll(/^\| (\w[^|]*?) +\| `([\w-]+)`/gm), ([, family, type]) => ({ family, type }));
 
   it('list the type of every supported model once, and no other @integration', () => {
     // A multimodal type stands for the type of its text model.

@@ -62,7 +62,7 @@ describe('a recurrent layer in BFloat16', () => {
     });
 });
 
-const encoders = ['bert', 'vit', 'resnet'];
+const encoders = ['bert', 'roberta', 'xlm-roberta', 'distilbert', 'vit', 'resnet'];
 const models = [
   ...encoders,
   ...'gpt2 llama mistral mistral3 phi3 qwen2 qwen3 qwen3_moe qwen3_next qwen3_5_text qwen3_5_moe gemma3'.split(' '),

@@ -171,8 +171,9 @@ function batchOf(
   const position = (at: number) =>
     (at % length) - starts[Math.floor(at / length)]!.findLast((first) => first <= at % length)!;
   if (packed) return { inputs: { input_ids: tokens(id), position_ids: tokens(position) }, y };
-  if (model_type !== 'bert') return { inputs: { x: tokens(id) }, y };
-  const [attention_mask, token_type_ids] = [tokens((at) => Number(at < 14)), tokens((at) => (at >> 2) % 2)];
+  if (!String(model_type).includes('bert')) return { inputs: { x: tokens(id) }, y };
+  const attention_mask = tokens((at) => Number(at < 14));
+  const token_type_ids = tokens((at) => (model_type === 'bert' ? (at >> 2) % 2 : 0));
   return { inputs: { input_ids: tokens(id), attention_mask, token_type_ids }, y };
 }
 

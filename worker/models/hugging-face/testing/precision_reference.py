@@ -17,7 +17,7 @@ import transformers
 from reference import batch_of, load
 
 SCALE = 16
-WIDTHS = r".*(hidden|intermediate|state|latent)_size.*|.*head_dim|.*_lora_rank|n_embd|n_inner|mamba_d_(head|state)|embedding_size|vocab_size"
+WIDTHS = r".*(hidden|intermediate|state|latent)_size.*|.*head_dim|.*_lora_rank|dim|hidden_dim|n_embd|n_inner|mamba_d_(head|state)|embedding_size|vocab_size"
 
 
 def widened(key, value, length):
@@ -36,6 +36,8 @@ def widened(key, value, length):
 
 def create(folder, length, name):
     settings = json.loads((Path(__file__).parent / "fixtures" / name / "config.json").read_text())
+    if "roberta" in name:
+        length += 1  # Its positions start after the id of the padding.
     (folder / "model").mkdir(parents=True)
     (folder / "model/config.json").write_text(json.dumps(widened("", settings, length)))
     config = transformers.AutoConfig.from_pretrained(folder / "model")

@@ -40,8 +40,10 @@ def batch_of(config, length=8):
     at = torch.arange(2 * length).reshape(2, length)
     ids, labels = (1 + (at + shift) * 1009 % (config.get_text_config().vocab_size - 1) for shift in (0, 1))
     inputs = {"input_ids": ids}
+    if "bert" in config.model_type:
+        inputs["attention_mask"] = (at < 14).long()
     if config.model_type == "bert":
-        inputs |= {"attention_mask": (at < 14).long(), "token_type_ids": at // 4 % 2}
+        inputs["token_type_ids"] = at // 4 % 2
     return inputs, classes if "Classification" in config.architectures[0] else labels.masked_fill(at >= 2 * length - 2, -100)
 
 
@@ -276,6 +278,13 @@ def tiny_models():
     collapsed.model.layers[1].mlp.gate.e_score_correction_bias[2] = 5  # All tokens go to this expert.
     yield "glm4_moe-collapsed", collapsed
     yield from tiny_mamba_models(text, multipliers)
+
+    # The batch has no token 0, whose embedding PyTorch would not train.
+    roberta = sizes | {"vocab_size": 32, "max_position_embeddings": 32, "type_vocab_size": 1, "pad_token_id": 0}
+    yield "roberta", t.RobertaForMaskedLM(t.RobertaConfig(**roberta))
+    yield "xlm-roberta", t.XLMRobertaForSequenceClassification(t.XLMRobertaConfig(**roberta, num_labels=3))
+    distilled = {"dim": 8, "hidden_dim": 12, "n_layers": 2, "n_heads": 2, "vocab_size": 32, "max_position_embeddings": 32}
+    yield "distilbert", t.DistilBertForMaskedLM(t.DistilBertConfig(**distilled))
 
 
 def tiny_mamba_models(text, multipliers):
