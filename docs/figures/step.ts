@@ -4,7 +4,7 @@ import { findCheckpoints } from '@hayate/cli/export/find.ts';
 import { readModel } from '@hayate/worker/models/files/read-model.ts';
 import { stepFigure } from '@hayate/worker/models/export/page/step-figure.ts';
 
-const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
+const [checkpoint] = await findCheckpoints(process.argv[2] ?? '.hayate', undefined);
 if (checkpoint === undefined) throw new Error('no checkpoint found');
 const { model } = await readModel(checkpoint.files[0]!, defaultStorage);
 const timeline = model.history?.timeline;

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net';
 import { Writable } from 'node:stream';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { Exec, KubeConfig } from '@kubernetes/client-node';
-import { unlessAborted } from './clock.ts';
 import type { Login } from './login.ts';
 import { connectTo } from './proxy.ts';
 

@@ -1,8 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import type { RequestOptions } from 'node:https';
 import type { ConnectionOptions } from 'node:tls';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { type Cluster, KubeConfig, type User } from '@kubernetes/client-node';
-import { type Clock, unlessAborted } from './clock.ts';
+import { type Clock } from './clock.ts';
 import { ApiError } from './errors.ts';
 import { clusterInfoOf, tokenFileOf } from './kubeconfig.ts';
 import { type Plugin, runPlugin } from './plugin.ts';

@@ -22,8 +22,8 @@ import { withLoweredBudget } from './failure/memory-retries.ts';
 import type { Poll, PollAnswer } from './failure/poll-answers.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { isManaged } from './other-jobs.ts';
-import { attemptOf } from './restart.ts';
 import { checkSpec } from './stored-spec.ts';
+import { attemptOf } from './worker-pod.ts';
 
 /** A stored TrainingJob. Another operator version may have written it, so validate spec and status before use. */
 export interface StoredJob extends KubeObject {

@@ -4,8 +4,8 @@ import * as fc from 'fast-check';
 import { hasEnded } from '../kube/core.ts';
 import { isFinished, isTrue } from './conditions.ts';
 import { isActive } from './placement/membership.ts';
-import { indexOf } from './restart.ts';
 import { liveAttempts, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { indexOf } from './worker-pod.ts';
 
 const validFields = { memory: {}, cleanup: {} };
 /** The first edit fails the schema. The second passes the schema, but the job lacks shared storage. */

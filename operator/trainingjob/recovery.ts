@@ -4,9 +4,10 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../kube/core.ts';
 import { isTrue } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
+import { type CauseClass, isCausedByService, type Termination, workerState } from './failure/diagnosis.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, type CauseClass, indexOf, isCausedByService, type Termination, workerState } from './restart.ts';
 import { hasCurrentConfig } from './spec-change.ts';
+import { attemptOf, indexOf } from './worker-pod.ts';
 
 /*
  * Decides which pods to replace after a failure, and which pods keep running (the survivors). If a function returns

@@ -5,9 +5,9 @@ import { isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
 import { type Plan, withRequeue } from './decision.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
-import { firstRankOf } from './restart.ts';
 import { endAttempt, releaseNodes } from './status/end-attempt.ts';
 import { completeStatus } from './status/status.ts';
+import { firstRankOf } from './worker-pod.ts';
 
 /** Retry interval of a job whose pods are refused. The job must poll, because no event signals the refusal's end. */
 const refusalRetryMs = 30_000;

@@ -4,10 +4,11 @@ import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
 import { type DeletePod, type Plan, type Wait, withActions, withRequeue } from './decision.ts';
 import type { Job } from './desired/labels.ts';
+import { isGracefulStop } from './failure/diagnosis.ts';
 import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, hasRun, indexOf, isGracefulStop, workerStatus } from './restart.ts';
 import { scheduledMs } from './startup.ts';
+import { attemptOf, hasRun, indexOf, workerStatus } from './worker-pod.ts';
 
 const defaultPolicy = failurePolicy.parse(undefined);
 

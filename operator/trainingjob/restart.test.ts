@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
 import { backoffMs, delaySeconds } from './failure/backoff.ts';
+import { rootCause, type Termination } from './failure/diagnosis.ts';
 import { decideRestart } from './failure/policy.ts';
-import { rootCause, type Termination } from './restart.ts';
 import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const termination = (rank: number, kind: Termination['class'], timeMs = 0): Termination => ({

@@ -8,7 +8,7 @@ import { isFinished, normal, warning } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import { desiredPod } from './desired/pod.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, indexOf } from './restart.ts';
+import { attemptOf, indexOf } from './worker-pod.ts';
 
 const specFields: Readonly<Record<string, string>> = {
   startupSeconds: 'limits.startupSeconds',

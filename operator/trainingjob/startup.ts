@@ -8,14 +8,7 @@ import { type DesiredCondition, hasTrained, startMessage } from './conditions.ts
 import type { Wait } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
-import { storageAdvice } from './failure/storage-access.ts';
-import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
-import type { Observed } from './observe.ts';
 import {
-  areApart,
-  attemptOf,
-  byName,
-  hasRun,
   isUp,
   podTermination,
   stuckContainer,
@@ -23,7 +16,11 @@ import {
   unfitNode,
   type WorkerState,
   withoutBlame,
-} from './restart.ts';
+} from './failure/diagnosis.ts';
+import { storageAdvice } from './failure/storage-access.ts';
+import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
+import type { Observed } from './observe.ts';
+import { areApart, attemptOf, byName, hasRun } from './worker-pod.ts';
 
 export interface Member {
   pod: Pod;

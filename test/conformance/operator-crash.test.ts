@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { kubeconfig } from '@hayate/local/api/server.ts';
 import { networkPolicyResource } from '@hayate/operator/kube/core.ts';
-import { attemptOf, indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { attemptOf, indexOf } from '@hayate/operator/trainingjob/worker-pod.ts';
 import { CrashProxy } from './crash-proxy.ts';
 import { manifest, Rig } from './rig.ts';
 

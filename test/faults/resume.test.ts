@@ -183,7 +183,7 @@ describe('a job that resumes @e2e', function () {
     const { report, warnings } = await next.run({ attempt: 2 });
     const [, file] = /stays in (\S+),/.exec(warnings.at(-1)!.message)!;
     assert.equal((await loadModel(path.resolve(next.rig.directory, file!))).step, bestStep);
-    const [best] = findCheckpoints(next.path('checkpoints'), 'best');
+    const [best] = await findCheckpoints(next.path('checkpoints'), 'best');
     assert.ok(report!.best!.step >= 10 && best!.files[0]!.endsWith('/2/best.safetensors'));
   });
 
@@ -213,7 +213,7 @@ describe('a job that resumes @e2e', function () {
       warnings.map(({ reason }) => reason),
       ['LongWarmup', 'StepsLost', 'ModelReplaced'],
     );
-    const [latest] = findCheckpoints(next.path('checkpoints'), undefined);
+    const [latest] = await findCheckpoints(next.path('checkpoints'), undefined);
     assert.equal((await loadModel(latest!.files[0]!)).step, 4);
   });
 

@@ -34,14 +34,23 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
   return jobs;
 }
 
-/**
- * When a job saved its newest checkpoint, or undefined if it has none. File times count only if no header has a time,
- * because in a copied volume or bucket they tell only the order of the copying.
- */
+/** When a job saved its newest checkpoint, or undefined if it has none. */
 export async function lastSavedMs(directory: string, jobUid: string, storage: Storage): Promise<number | undefined> {
   const checkpoints = await listCheckpoints({ directory, jobUid }, storage);
+  const newestFirst = checkpoints.toSorted((a, b) => b.attempt - a.attempt || b.step - a.step);
+  return await savedMsOf(
+    newestFirst.map(({ path }) => path),
+    storage,
+  );
+}
+
+/**
+ * When the newest intact one of these checkpoints was saved. File times count only if no header has a time, because in
+ * a copied volume or bucket they tell only the order of the copying.
+ */
+export async function savedMsOf(newestFirst: readonly string[], storage: Storage): Promise<number | undefined> {
   const fileTimesMs: number[] = [];
-  for (const { path } of checkpoints.toSorted((a, b) => b.attempt - a.attempt || b.step - a.step)) {
+  for (const path of newestFirst) {
     const time = await withFile(path, storage, recordedTime);
     if (typeof time === 'string') return Date.parse(time);
     const fileTimeMs = await modifiedMs(path, storage);

@@ -18,6 +18,10 @@ export class DataUnavailableError extends ProgramError {
   }
 }
 
+/**
+ * The errors that a restart may cure. Unlike the codes that file-system.ts retries within a process, they include the
+ * timeouts of a lost mount, because a new process has no thread that hangs on that mount.
+ */
 const transientCodes = new Set(['EIO', 'ESTALE', 'ETIMEDOUT', 'ENOTCONN', 'EHOSTDOWN', 'EMFILE', 'ENFILE']);
 
 /** Wraps `cause` if it is a transient I/O error, such as a lost NFS or FUSE mount. Otherwise returns undefined. */

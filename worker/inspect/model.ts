@@ -1,11 +1,9 @@
-import { closeSync, openSync, readSync } from 'node:fs';
 import { basename, dirname } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { resultOf } from '../checkpoint/earlier-model.ts';
-import { decodeLayout, headBytes, prefixBytes } from '../checkpoint/format.ts';
 import { jobFileName } from '../checkpoint/job-directory.ts';
-import { jobFile } from '../checkpoint/jobs.ts';
+import { jobFile, savedMsOf } from '../checkpoint/jobs.ts';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { isS3, joinLocation } from '../io/storage/location.ts';
@@ -123,20 +121,9 @@ export function jobNameIn(jobDirectory: string): string | undefined {
   return job && `${job.namespace}/${job.name}`;
 }
 
-/** When a local checkpoint was saved, according to its header. Undefined if it is damaged or has no history. */
-export function savedMsOf(file: string): number | undefined {
-  const descriptor = openSync(file, 'r');
-  try {
-    const readStart = (bytes: number) => {
-      const buffer = Buffer.alloc(bytes);
-      return buffer.subarray(0, readSync(descriptor, buffer, { position: 0 }));
-    };
-    const layout = decodeLayout(readStart(headBytes(readStart(prefixBytes))));
-    const time = layout.ok ? layout.value.history?.time : undefined;
-    return time === undefined ? undefined : Date.parse(time);
-  } finally {
-    closeSync(descriptor);
-  }
+/** When the newest of a job's checkpoints was saved. Undefined if none of them exists. Throws StorageError. */
+export function lastSavedMsOf(newestFirst: readonly string[]): Promise<number | undefined> {
+  return savedMsOf(newestFirst, defaultStorage);
 }
 
 export function jobsAt(location: string): Promise<StoredJob[]> {

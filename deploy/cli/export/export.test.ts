@@ -48,7 +48,7 @@ describe('hayate export', () => {
     return file;
   }
 
-  it('finds the latest checkpoint of each job of a run on a shared volume', () => {
+  it('finds the latest checkpoint of each job of a run on a shared volume', async () => {
     const earlier = put('volume/checkpoints/uid-a/1/step-5.safetensors');
     const ofA = put('volume/checkpoints/uid-a/2/step-20.safetensors');
     const ofB = put('volume/checkpoints/uid-b/1/step-9.safetensors');
@@ -57,11 +57,11 @@ describe('hayate export', () => {
       mkdirSync(join(root, 'work/default'), { recursive: true });
       symlinkSync(`../.uid/uid-${job}`, join(root, 'work/default', job));
     }
-    assert.deepEqual(findCheckpoints(root, undefined), [
+    assert.deepEqual(await findCheckpoints(root, undefined), [
       { job: 'a', files: [ofA, earlier] },
       { job: 'b', files: [ofB] },
     ]);
-    assert.throws(() => findCheckpoints(root, 7), /no checkpoint of step 7; available steps: 5, 9, 20/);
+    await assert.rejects(findCheckpoints(root, 7), /no checkpoint of step 7; available steps: 5, 9, 20/);
   });
 
   it('lists the runs of a job from the newest on', () => {
@@ -314,12 +314,12 @@ describe('hayate export', () => {
     });
   });
 
-  it('searches a checkpoint directory and breaks ties by modification time', () => {
+  it('searches a checkpoint directory and breaks ties by modification time', async () => {
     put('x/1/step-5.safetensors', 100);
     const later = put('x/2/step-5.safetensors', 200);
-    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.files[0], later);
-    assert.deepEqual(findCheckpoints(later, undefined), [{ job: 'step-5', files: [later] }]);
-    assert.throws(() => findCheckpoints(root, 6), /no checkpoint of step 6/);
+    assert.equal((await findCheckpoints(join(root, 'x'), undefined))[0]?.files[0], later);
+    assert.deepEqual(await findCheckpoints(later, undefined), [{ job: 'step-5', files: [later] }]);
+    await assert.rejects(findCheckpoints(root, 6), /no checkpoint of step 6/);
   });
 
   describe('of a checkpoint directory with several jobs', () => {
@@ -328,16 +328,16 @@ describe('hayate export', () => {
       return put(`${uid}/1/step-${step}.safetensors`, writtenSeconds);
     }
 
-    it('takes the job of a name that has saved last, and an earlier one only for its step', () => {
+    it('takes the job of a name that has saved last, and an earlier one only for its step', async () => {
       const earlier = putJob('uid-a', 'chat', 50, 100);
       put('uid-a/1/best.safetensors', 100);
       const later = putJob('uid-b', 'chat', 20, 200);
-      assert.deepEqual(findCheckpoints(root, undefined)[0]?.files, [later]);
-      assert.deepEqual(findCheckpoints(root, 50)[0]?.files, [earlier]);
-      assert.throws(() => findCheckpoints(root, 'best'), /no best model/);
+      assert.deepEqual((await findCheckpoints(root, undefined))[0]?.files, [later]);
+      assert.deepEqual((await findCheckpoints(root, 50))[0]?.files, [earlier]);
+      await assert.rejects(findCheckpoints(root, 'best'), /no best model/);
     });
 
-    it('takes the job that has saved last in a copy too, whose files have other times', () => {
+    it('takes the job that has saved last in a copy too, whose files have other times', async () => {
       const copy = (uid: string, time: string, copiedSeconds: number) => {
         const file = putJob(uid, 'chat', 5, copiedSeconds);
         const history = { job: 'chat', program: 'p', workers: 1, globalBatchSize: 1, time, spans: [], validations: [] };
@@ -347,10 +347,10 @@ describe('hayate export', () => {
       };
       const later = copy('uid-b', '2026-01-02T00:00:00Z', 100);
       copy('uid-a', '2026-01-01T00:00:00Z', 200);
-      assert.deepEqual(findCheckpoints(root, undefined)[0]?.files, [later]);
+      assert.deepEqual((await findCheckpoints(root, undefined))[0]?.files, [later]);
     });
 
-    it('refuses to choose among names, and gives the directory of each', () => {
+    it('refuses to choose among names, and gives the directory of each', async () => {
       putJob('uid-a', 'chat', 50, 100);
       putJob('uid-b', 'chat', 20, 200);
       putJob('uid-c', 'spam', 5, 300);
@@ -359,22 +359,22 @@ describe('hayate export', () => {
         `  for default/spam: ${root}/uid-c`,
         `  for default/chat: ${root}/uid-b`,
       ].join('\n');
-      assert.throws(() => findCheckpoints(root, undefined), { message });
+      await assert.rejects(findCheckpoints(root, undefined), { message });
     });
   });
 
-  it('selects the best checkpoint of the latest attempt that has one with --best', () => {
+  it('selects the best checkpoint of the latest attempt that has one with --best', async () => {
     put('x/1/best.safetensors', 100);
     const best = put('x/2/best.safetensors', 200);
     const step = put('x/2/step-5.safetensors', 300);
-    assert.equal(findCheckpoints(join(root, 'x'), 'best')[0]?.files[0], best);
-    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.files[0], step);
+    assert.equal((await findCheckpoints(join(root, 'x'), 'best'))[0]?.files[0], best);
+    assert.equal((await findCheckpoints(join(root, 'x'), undefined))[0]?.files[0], step);
     assert.equal(
       selectCheckpoints(['/c/u/2/step-9.safetensors', '/c/u/1/best.safetensors'], 'best')[0],
       '/c/u/1/best.safetensors',
     );
     put('y/1/step-5.safetensors');
-    assert.throws(() => findCheckpoints(join(root, 'y'), 'best'), /no best model: it is saved only if validation/);
+    await assert.rejects(findCheckpoints(join(root, 'y'), 'best'), /no best model: it is saved only if validation/);
   });
 
   it('selects the highest step and then the latest attempt on a cluster', () => {

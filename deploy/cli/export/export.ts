@@ -3,10 +3,11 @@ import { basename, resolve } from 'node:path';
 import { isS3Url, isUnsupportedUrl } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
 import { isLocalCluster } from '@hayate/local/api/kubeconfig.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock, unlessAborted } from '@hayate/operator/kube/clock.ts';
+import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
@@ -210,7 +211,7 @@ async function* checkpointsOf(request: Source, step: CheckpointSelector, lookup:
   }
   const found = isS3Url(source)
     ? await unlessAborted(findInS3(source, step, namespace), signal)
-    : findCheckpoints(localRun ?? source, step, isNamed ? source : undefined);
+    : await findCheckpoints(localRun ?? source, step, isNamed ? source : undefined);
   const wantsFinal = command === 'export' && step === undefined && !source.endsWith('.safetensors');
   for (const { job, files } of found) {
     const stored = await unlessAborted(inStorage(job, files, step), signal);

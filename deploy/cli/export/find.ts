@@ -3,7 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { finalReport } from '@hayate/crds/worker-config.ts';
 import { runDirectory, workDirectory as workDirectoryOf } from '@hayate/local/kubelet/pod-process.ts';
-import { jobNameIn, savedMsOf, stepOf } from '@hayate/worker/inspect/model.ts';
+import { jobNameIn, lastSavedMsOf, stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
 import { shellQuote } from '../format.ts';
@@ -23,13 +23,19 @@ export interface FoundCheckpoint {
  * @param onlyJob restricts the search to this job of a run directory
  * @throws CommandError if none matches, or if a checkpoint directory has jobs of several names
  */
-export function findCheckpoints(source: string, selector: CheckpointSelector, onlyJob?: string): FoundCheckpoint[] {
+export async function findCheckpoints(
+  source: string,
+  selector: CheckpointSelector,
+  onlyJob?: string,
+): Promise<FoundCheckpoint[]> {
   const stats = statSync(source, { throwIfNoEntry: false });
   if (stats === undefined) throw new CommandError('BadInput', `no such file or directory: ${source}`);
   if (stats.isFile()) return [{ job: basename(source, '.safetensors'), files: [source] }];
   const jobs = jobsOf(source).filter(({ job }) => job === (onlyJob ?? job));
   const all =
-    jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: ofLatestJob(source, selector) }];
+    jobs.length > 0
+      ? jobs
+      : [{ job: basename(source), url: undefined, checkpoints: await ofLatestJob(source, selector) }];
   const found = all.flatMap(({ job, url, checkpoints }) => {
     if (url !== undefined) return [{ job, files: [url] }];
     const files = selectCheckpoints(checkpoints, selector, writtenMsOf);
@@ -43,24 +49,25 @@ export function findCheckpoints(source: string, selector: CheckpointSelector, on
 }
 
 const writtenMsOf = (file: string) => statSync(file).mtimeMs;
+const attemptOf = (checkpoint: string) => Number(basename(dirname(checkpoint)));
 const jobDirectoryOf = (checkpoint: string) => dirname(checkpoint).replace(/\/\d+$/, '');
 const maxListedJobs = 10;
 
-/** Prefers the times in the headers, because the times of copied files tell only the order of the copying. */
-function lastSavedMsOf(checkpoints: readonly string[]): number {
-  const recorded = checkpoints.flatMap((file) => savedMsOf(file) ?? []);
-  return Math.max(...(recorded.length > 0 ? recorded : checkpoints.map(writtenMsOf)));
+/** Orders a job's checkpoints by attempt and then by step, with its best model last. */
+function newestFirst(files: readonly string[]): string[] {
+  const ofSteps = selectCheckpoints(files, undefined).toSorted((a, b) => attemptOf(b) - attemptOf(a));
+  return [...ofSteps, ...selectCheckpoints(files, 'best')];
 }
 
 /**
  * Returns the checkpoints of the job that has saved last in `directory`, or of the last one that has the selected step.
  * @throws CommandError if the jobs have different names, because any of them could be meant
  */
-function ofLatestJob(directory: string, selector: CheckpointSelector): string[] {
-  const groups = [...Map.groupBy(checkpointsBelow(directory), jobDirectoryOf)];
-  const jobs = groups
-    .map(([path, files]) => ({ path, files, savedMs: lastSavedMsOf(files) }))
-    .toSorted((a, b) => b.savedMs - a.savedMs);
+async function ofLatestJob(directory: string, selector: CheckpointSelector): Promise<string[]> {
+  const jobs: { path: string; files: string[]; savedMs: number }[] = [];
+  for (const [path, files] of Map.groupBy(checkpointsBelow(directory), jobDirectoryOf))
+    jobs.push({ path, files, savedMs: (await lastSavedMsOf(newestFirst(files))) ?? 0 });
+  jobs.sort((a, b) => b.savedMs - a.savedMs);
   const byName = Map.groupBy(jobs, ({ path }) => jobNameIn(path) ?? 'a job without a name');
   if (byName.size > 1) {
     const lines = [...byName]
@@ -81,7 +88,7 @@ function ofLatestJob(directory: string, selector: CheckpointSelector): string[] 
 export function selectCheckpoints(
   files: readonly string[],
   selector: CheckpointSelector,
-  recencyOf = (file: string) => Number(basename(dirname(file))),
+  recencyOf = attemptOf,
 ): string[] {
   return files
     .filter((file) => (selector === undefined ? typeof stepOf(file) === 'number' : stepOf(file) === selector))

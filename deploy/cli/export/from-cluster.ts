@@ -2,13 +2,14 @@ import { randomBytes } from 'node:crypto';
 import { posix } from 'node:path';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
-import { unlessAborted } from '@hayate/operator/kube/clock.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { workerContainer } from '@hayate/operator/trainingjob/desired/labels.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
+import { attemptOf } from '@hayate/operator/trainingjob/worker-pod.ts';
 import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
@@ -211,7 +212,6 @@ async function workerOf(client: PodAccess['client'], job: TrainingJob): Promise<
   const { namespace, name } = job.metadata;
   const labelSelector = `${labels.job}=${name},${labels.workerIndex}=0`;
   const { items } = await client.list<Pod>(podResource, { namespace, labelSelector });
-  const attemptOf = ({ metadata }: Pod) => Number(metadata.labels?.[labels.attempt] ?? 0);
   return items.toSorted((a, b) => attemptOf(b) - attemptOf(a))[0] ?? reconstructWorker(job);
 }
 

@@ -1,10 +1,11 @@
 /** Decides whether the name of a job stands for a local run, and for which. */
 import { join } from 'node:path';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { isLocalCluster } from '@hayate/local/api/kubeconfig.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock, unlessAborted } from '@hayate/operator/kube/clock.ts';
+import { systemClock } from '@hayate/operator/kube/clock.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';

@@ -3,14 +3,14 @@ import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
-import { unlessAborted } from '@hayate/operator/kube/clock.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { ApiError, isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import { kueueGroup } from '@hayate/operator/kube/kueue.ts';
 import { mountAt } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { workerContainer } from '@hayate/operator/trainingjob/desired/labels.ts';
-import { stuckContainer } from '@hayate/operator/trainingjob/restart.ts';
+import { stuckContainer } from '@hayate/operator/trainingjob/failure/diagnosis.ts';
 
 import { CommandError } from '../command-error.ts';
 

@@ -22,9 +22,9 @@ import { isGrowingInQueue } from '../other-jobs.ts';
 import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
-import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
 import type { SizeFacts } from './decide.ts';
 
 /** Each attempt to grow the job within this window doubles the delay before the job may grow again. */

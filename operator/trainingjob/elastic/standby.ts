@@ -19,7 +19,7 @@ import { isHandingOver } from '../other-jobs.ts';
 import { mayTakeNodeOf } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
-import { attemptOf } from '../restart.ts';
+import { attemptOf } from '../worker-pod.ts';
 import { canGrow, hasNewNodes, isFinishing } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';

@@ -4,7 +4,7 @@ import type { Pod } from '../../kube/core.ts';
 import { conditionOf, hasTrained, runningChangedMs } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
-import type { CauseClass, Termination } from '../restart.ts';
+import type { CauseClass, Termination } from './diagnosis.ts';
 
 type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 

@@ -2,7 +2,7 @@ import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/t
 import { credentialsRefused } from '@hayate/crds/waiting.ts';
 import { hasEphemeralCheckpoints } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
-import { mayBeOutage } from '../restart.ts';
+import { mayBeOutage } from './diagnosis.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;

@@ -5,7 +5,8 @@ import type { Cache } from '../../kube/store.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import { isStandby } from '../desired/labels.ts';
 import { hasFailedAdmission, hasVanished, isShuttingDown, withAdvice, withoutAge } from '../kubernetes-messages.ts';
-import { attemptOf, indexOf, isDisruption } from '../restart.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
+import { isDisruption } from './diagnosis.ts';
 import { hasAnswered, type PollAnswer, seemsToTrain } from './poll-answers.ts';
 
 const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeNotReady', 'NodeRestarted'] as const;

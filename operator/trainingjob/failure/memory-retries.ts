@@ -5,7 +5,7 @@ import { parseQuantity } from '@hayate/crds/quantity.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { DesiredCondition } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
-import type { Termination } from '../restart.ts';
+import type { Termination } from './diagnosis.ts';
 
 const maxRetries = 2;
 /**

@@ -5,7 +5,7 @@ import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/t
 import { conditionOf } from '../conditions.ts';
 import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { type CauseClass, capitalised, isCausedByService, type Termination } from '../restart.ts';
+import { type CauseClass, capitalised, isCausedByService, type Termination } from './diagnosis.ts';
 
 const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   ...permanentClasses,

@@ -3,7 +3,7 @@ import { isBetweenAttempts, isFinished, usesKueue } from '../conditions.ts';
 import { type Action, type Plan, withActions } from '../decision.ts';
 import type { Observed } from '../observe.ts';
 import { isAwaited } from '../removal.ts';
-import { indexOf } from '../restart.ts';
+import { indexOf } from '../worker-pod.ts';
 
 const finalizer = 'hayate.dev/outcome';
 

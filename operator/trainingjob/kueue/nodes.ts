@@ -4,12 +4,12 @@ import { conditionOf, endedForLackOfPods, isBetweenAttempts } from '../condition
 import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
+import { podTermination } from '../failure/diagnosis.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { terminationMs } from '../other-jobs.ts';
 import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
-import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt, releaseNodes } from '../status/end-attempt.ts';
 import { hasOutgrown } from './partial-admission.ts';
 import { cannotStart, evict, pendingRequest, replaceNode } from './workload-status.ts';

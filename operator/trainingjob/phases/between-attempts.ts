@@ -17,17 +17,18 @@ import { type Plan, type Wait, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, failuresWithCheckpoint, yieldBackoffMs } from '../failure/backoff.ts';
+import { isGracefulStop, workerState } from '../failure/diagnosis.ts';
 import { hasSilentKubelet } from '../failure/lost-nodes.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { pendingRecovery, replacedIn, survivorFailures } from '../recovery.ts';
 import { isAwaited, isTerminating, type Removal, removePods, waitForEnd } from '../removal.ts';
-import { attemptOf, indexOf, isGracefulStop, workerState } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
 
 /** Starts the next attempt. First waits for the backoff, and for the deletion of the pods that will be replaced. */
 export function prepareAttempt(observed: Observed, job: Job, workerImage: string): Plan {

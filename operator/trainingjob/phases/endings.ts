@@ -6,23 +6,22 @@ import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { canShrinkInstead } from '../elastic/facts.ts';
 import { capacityWaitMs, isCrash, needsAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { lossOfPodNode, nodeLossDetectionMs, pressureOfNode, pressureReportMs } from '../failure/lost-nodes.ts';
-import type { Observed } from '../observe.ts';
-import { isRecovering } from '../recovery.ts';
 import {
   causeGraceMs,
-  hasStarted,
-  indexOf,
   isOwnFailure,
   podTermination,
   rootCause,
   type Termination,
   withoutBlame,
-} from '../restart.ts';
+} from '../failure/diagnosis.ts';
+import { lossOfPodNode, nodeLossDetectionMs, pressureOfNode, pressureReportMs } from '../failure/lost-nodes.ts';
+import type { Observed } from '../observe.ts';
+import { isRecovering } from '../recovery.ts';
 import { hasCurrentConfig } from '../spec-change.ts';
 import type { Member, Startup } from '../startup.ts';
 import { abandonRecovery, allowAvoidedNodes, endAttempt, releaseNodes, succeed } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
+import { hasStarted, indexOf } from '../worker-pod.ts';
 import { type Group, survivorsOf } from './group.ts';
 import { stuckWorker } from './stuck-worker.ts';
 import { kubeletDelayMs, unresponsiveWorker } from './suspect.ts';

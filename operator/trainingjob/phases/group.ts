@@ -3,13 +3,14 @@ import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
+import { type Termination, type WorkerState, workerState } from '../failure/diagnosis.ts';
 import { schedulingFailureOf, volumeAdvice, withoutPreemption } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
-import { attemptOf, indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
 import { describeMissingNodes } from '../status/lost-nodes.ts';
 import { isMember, removedAfterTraining } from '../status/status.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
 
 export interface Group {
   members: readonly Member[];

@@ -4,11 +4,12 @@ import { hasTrained, isTrue } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import { checkpointPathOf, checkpointsPersistent, mountsEmptyDirForCheckpoints } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
+import { isUp } from '../failure/diagnosis.ts';
 import type { Observed } from '../observe.ts';
-import { indexOf, isUp } from '../restart.ts';
 import type { Member } from '../startup.ts';
 import { fail } from '../status/end-attempt.ts';
 import { checkSpec } from '../stored-spec.ts';
+import { indexOf } from '../worker-pod.ts';
 
 /**
  * Fails a job that is about to train without storage. It judges by the pod of rank 0 as the API server has stored it,

@@ -12,22 +12,13 @@ import { hasTrained, hasTrainedSince, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { canShrinkBy } from '../elastic/facts.ts';
 import { movesSinceTraining, nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { type PendingFailure, podTermination, stuckContainer, unfitNode, withoutBlame } from '../failure/diagnosis.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
 import { lacksStorage } from '../failure/storage-access.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import type { PodFailureReason } from '../reasons.ts';
-import {
-  areApart,
-  attemptOf,
-  hasRun,
-  indexOf,
-  type PendingFailure,
-  podTermination,
-  stuckContainer,
-  unfitNode,
-  withoutBlame,
-} from '../restart.ts';
+import { areApart, attemptOf, hasRun, indexOf } from '../worker-pod.ts';
 
 /** Within this time, a kubelet tries three times to start a container. */
 const comparisonMs = 35_000;

@@ -7,18 +7,11 @@ import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
+import { type PendingFailure, podTermination, withoutBlame } from '../failure/diagnosis.ts';
 import { nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
-import {
-  attemptOf,
-  hasStarted,
-  indexOf,
-  type PendingFailure,
-  podTermination,
-  withoutBlame,
-  workerStatus,
-} from '../restart.ts';
+import { attemptOf, hasStarted, indexOf, workerStatus } from '../worker-pod.ts';
 
 /** The time allowed for a worker to exit or become ready, and for the kubelet to update the pod's status. */
 export const kubeletDelayMs = 10_000;

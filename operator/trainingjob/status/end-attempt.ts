@@ -7,14 +7,15 @@ import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, failuresWithCheckpoint, yieldBackoffMs } from '../failure/backoff.ts';
+import { capitalised, type Termination } from '../failure/diagnosis.ts';
 import { lossOfNode, nodeLossDetectionMs, pressureOfNode } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry } from '../failure/memory-retries.ts';
 import { decideRestart, hasShortageSince, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
-import { attemptOf, capitalised, type Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
+import { attemptOf } from '../worker-pod.ts';
 import { completeStatus, countWorkers, withCheckpoint } from './status.ts';
 
 /** Ends an attempt in which a worker failed. The job then either fails or restarts after a backoff. */

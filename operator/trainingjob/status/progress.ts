@@ -7,8 +7,9 @@ import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
 import type { ReportSource } from '../decision.ts';
+import { terminationMessageOf, workerState } from '../failure/diagnosis.ts';
 import type { Poll, PollAnswer } from '../failure/poll-answers.ts';
-import { attemptOf, indexOf, terminationMessageOf, workerState } from '../restart.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
 
 export interface ReportReaderOptions {
   clock: Clock;

@@ -17,13 +17,14 @@ import {
   withConditions,
 } from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
+import { type WorkerState, workerState } from '../failure/diagnosis.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import { loweredBudgetCondition } from '../failure/memory-retries.ts';
 import { storageAdvice, waitsForStorage } from '../failure/storage-access.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
+import { attemptOf, indexOf } from '../worker-pod.ts';
 
 /** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;

@@ -3,7 +3,7 @@ import { hasEnded, hostnameLabel, type Node, type Pod } from '../../kube/core.ts
 import { hasQuota, isOnHold, trueCondition, type Workload, workloadCondition } from '../../kube/kueue.ts';
 import { Store } from '../../kube/store.ts';
 import { isFinished } from '../conditions.ts';
-import { indexOf } from '../restart.ts';
+import { indexOf } from '../worker-pod.ts';
 import { SimulatedCluster, specOf } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
 

@@ -6,8 +6,8 @@ import type { Node, Pod } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { Store } from '../../kube/store.ts';
 import { holdsNodesOf, holdsQuotaOf, mayTakeNodeOf } from '../placement/competition.ts';
-import { indexOf } from '../restart.ts';
 import { parseReport } from '../status/progress.ts';
+import { indexOf } from '../worker-pod.ts';
 import { runningCluster, SimulatedCluster } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
 

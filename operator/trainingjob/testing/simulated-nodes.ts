@@ -10,7 +10,7 @@ import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, selectsNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
-import { indexOf } from '../restart.ts';
+import { indexOf } from '../worker-pod.ts';
 import { SimulatedCluster, specOf } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
 

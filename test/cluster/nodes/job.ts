@@ -5,7 +5,7 @@ import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/train
 import { isOfStartup, labels, telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '@hayate/operator/kube/core.ts';
 import { controllerOf, type KubeObject } from '@hayate/operator/kube/object.ts';
-import { attemptOf, indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { attemptOf, indexOf } from '@hayate/operator/trainingjob/worker-pod.ts';
 import { client, kubectl } from '../kubernetes.ts';
 import { configMapName, type Site } from './site.ts';
 

@@ -6,7 +6,7 @@ import { setTimeout } from 'node:timers/promises';
 import { resource } from '@hayate/crds/trainingjob.ts';
 import { kueueResources, type Workload } from '@hayate/operator/kube/kueue.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
-import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { indexOf } from '@hayate/operator/trainingjob/worker-pod.ts';
 import { apply, client, kubectl, reflectorOf, run } from '../kubernetes.ts';
 import { files, gpuJob, until } from './control-plane.ts';
 import { jobs, nodes } from './fixture.ts';

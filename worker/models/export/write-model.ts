@@ -1,4 +1,4 @@
-import { addAbortListener } from 'node:events';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
@@ -172,14 +172,6 @@ function interruptible(content: Content, signal: AbortSignal | undefined): Conte
     }
   }
   return signal === undefined ? content : { maxBytes: maxBytesIn(content), chunks };
-}
-
-async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  const aborted = Promise.withResolvers<never>();
-  using _ = signal && addAbortListener(signal, () => aborted.reject(signal.reason));
-  const result = await Promise.race([work, aborted.promise]);
-  signal?.throwIfAborted();
-  return result;
 }
 
 export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?: SafetensorsOptions): ModelFile {
