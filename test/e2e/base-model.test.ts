@@ -138,21 +138,25 @@ describe('a LoRA job and its base model', function () {
       assert.ok(relativeError(actual[name]!.data, data) < tolerance, name);
   }
 
-  it('resumes QLoRA with other shards, after the base has moved from the Hub to a folder @native @slow', async () => {
-    writeLlama(at('hub'), 64, 1);
-    const hub = new HubServer(at('hub'));
-    using _ = { [Symbol.dispose]: () => hub.close() };
-    const env = { ...xla, HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') };
-    const qlora = (model: string) => ({ ...lora(model, { quantization: 'nf4' }), env });
-    await complete(rig, { ...qlora('test/llama'), steps: 2, worldSize: 2, sharding: 'Full' });
-    renameSync(at('hub'), at('folder'));
-    const resumed = { jobUid: 'uid-2', checkpoint: { resumeFrom: 'job' }, worldSize: 3, sharding: 'Full' } as const;
-    const { workers } = await complete(rig, { ...qlora(at('folder')), ...resumed, steps: 4 });
-    assert.match(outputs(workers), /from step 2 to 4/);
-    assert.deepEqual(globSync(at('checkpoints/*/frozen*')), []);
-    await complete(rig, { ...qlora(at('folder')), ...undisturbed, steps: 4 });
-    await assertSameAdapter(1e-3);
-  });
+  for (const [quantization, tags] of [
+    ['nf4', '@native @slow'],
+    ['fp8', '@long'],
+  ])
+    it(`resumes LoRA on ${quantization} with other shards, after the base has moved from the Hub to a folder ${tags}`, async () => {
+      writeLlama(at('hub'), 64, 1);
+      const hub = new HubServer(at('hub'));
+      using _ = { [Symbol.dispose]: () => hub.close() };
+      const env = { ...xla, HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') };
+      const qlora = (model: string) => ({ ...lora(model, { quantization }), env });
+      await complete(rig, { ...qlora('test/llama'), steps: 2, worldSize: 2, sharding: 'Full' });
+      renameSync(at('hub'), at('folder'));
+      const resumed = { jobUid: 'uid-2', checkpoint: { resumeFrom: 'job' }, worldSize: 3, sharding: 'Full' } as const;
+      const { workers } = await complete(rig, { ...qlora(at('folder')), ...resumed, steps: 4 });
+      assert.match(outputs(workers), /from step 2 to 4/);
+      assert.deepEqual(globSync(at('checkpoints/*/frozen*')), []);
+      await complete(rig, { ...qlora(at('folder')), ...undisturbed, steps: 4 });
+      await assertSameAdapter(1e-3);
+    });
 
   /** A job whose export would replace its base model stores the frozen weights, and so has them in its state buffer. */
   async function assertSameAsFromStateBuffer(job: WorkerGroupOptions, width: number, layers: number): Promise<void> {

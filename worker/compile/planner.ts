@@ -12,6 +12,7 @@ import { fastestStrategy } from './budget/search.ts';
 import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { Estimator } from './estimator.ts';
+import { slowFp8Warnings } from './fp8-notes.ts';
 import { gradientFormatOf } from './gradient-format.ts';
 import { type Machine, machineOf } from './machine.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
@@ -69,7 +70,12 @@ export class Planner {
     const request = { ...requested, ...format, multipliesFp8: hasFp8Units(target.compiler?.computeCapability ?? 0) };
     this.#requested = requested;
     this.request = request;
-    this.ignoredSettings = [...ignoredAlgorithm(request, device), ...ignored, ...cappedBudget(request)];
+    this.ignoredSettings = [
+      ...ignoredAlgorithm(request, device),
+      ...ignored,
+      ...cappedBudget(request),
+      ...slowFp8Warnings(traces.training.graph, target),
+    ];
     this.target = target;
     this.traces = traces;
     this.machine = machineOf(request, device === 'gpu' ? (target.gpu ?? defaultGpu) : undefined, precision);

@@ -120,9 +120,11 @@ describe('workers on emulated GPUs', function () {
     };
   }
 
-  /** With Int4, a value that differs in its last bit may be rounded to another level. */
+  /** With Int4 or FP8, a value that differs in its last bit may be rounded to another level. */
   const methods: Record<string, [job: WorkerGroupOptions, parameters: Record<string, unknown>, tolerance: number]> = {
     'LoRA, Hybrid, Int4': [{ sharding: 'Hybrid', quantization: 'Int4' }, {}, 2e-2],
+    'FP8, two copies': [{ sharding: 'None' }, { quantization: 'fp8' }, 2e-2],
+    'FP8, Full': [{ sharding: 'Full' }, { quantization: 'fp8' }, 2e-2],
     'QLoRA, Full': [{ sharding: 'Full' }, { quantization: 'nf4' }, 1e-4],
   };
   for (const [name, [options, parameters, tolerance]] of Object.entries(methods)) {

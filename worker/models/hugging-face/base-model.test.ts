@@ -97,6 +97,17 @@ describe('a checkpoint that refers to its base model @integration', function () 
   for (const name of ['gpt2', 'glm4_moe', 'qwen3_moe-fp8', 'gpt_oss-mxfp4'])
     it(`exports the bytes of the weights in memory, with QLoRA: ${name} ${name === 'glm4_moe' ? '@native' : '@long'}`, () =>
       assertSameExports(name, { lora, quantization: 'nf4' }));
+  for (const name of ['llama3', 'gpt2', 'glm4_moe', 'gpt_oss-mxfp4'])
+    it(`merges an adapter of FP8 into the published weights: ${name} ${name === 'gpt2' ? '@native' : '@long'}`, async () => {
+      const base = copyOf(name);
+      const { inMemory: exact } = await save(base);
+      rmSync(join(root, 'job'), { recursive: true });
+      const { file, inMemory: rounded } = await save(base, { lora, quantization: 'fp8' });
+      const merge = { merge: true, dtype: 'float32' } as const;
+      const expected = await exported(exact, 'huggingface', merge);
+      assert.deepEqual(await exported((await loadModel(file)).model, 'huggingface', merge), expected);
+      assert.notDeepEqual(await exported(rounded, 'huggingface', merge), expected);
+    });
 
   for (const [targetModules, options, isPacked] of [
     [['q_proj'], { merge: true }, true],

@@ -492,7 +492,7 @@ describe('an adapter as the model @integration', function () {
   });
 });
 
-describe('an adapter of QLoRA as the model @native', function () {
+describe('an adapter of quantized weights as the model @native', function () {
   this.timeout(120_000);
   useFolders();
   for (const model of ['llama3', 'gpt2', 'granitemoe']) {
@@ -506,4 +506,16 @@ describe('an adapter of QLoRA as the model @native', function () {
       assert.deepEqual(readJson(second, 'base_config.json')._hayate, { quantization: 'nf4' });
     });
   }
+
+  it('keeps FP8 if it is continued, and is merged into the published weights', async () => {
+    const fp8 = { lora: { targetModules: 'all-linear' }, quantization: 'fp8' } as const;
+    const adapter = await (await train(fixture('llama3'), fp8, {}, 'xla')).write();
+    const second = await (await train(adapter, { lora: {} }, {}, 'xla')).write();
+    assert.deepEqual(readJson(second, 'base_config.json')._hayate, { quantization: 'fp8' });
+    const { before: merged } = await train(adapter);
+    // Without this file, the folder is an adapter as PEFT writes it.
+    const plain = newFolder();
+    cpSync(adapter, plain, { recursive: true, filter: (file) => !file.endsWith('base_config.json') });
+    assertClose(merged, (await train(plain, { lora: {} })).before, 'the merged adapter');
+  });
 });
