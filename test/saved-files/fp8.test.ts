@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { cpSync, globSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readSafetensors } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -23,7 +23,8 @@ describe('A checkpoint that stores weights in FP8', () => {
 
   it('exports the weights that its job has exported', async () => {
     await hayate(root, work, 'export', volume(uid, '1/step-3.safetensors'), '--output', 'again');
-    assert.deepEqual(await weightsIn(path.join(work, 'again/random')), await weightsIn(path.join(saved, 'export')));
+    const [folder] = globSync(path.join(work, 'again/*')) as [string];
+    assert.deepEqual(await weightsIn(folder), await weightsIn(path.join(saved, 'export')));
   });
 
   it('resumes with these weights @native', async () => {
