@@ -200,7 +200,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
     const isSharedWithHead = adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
     if (isSharedWithHead) entries.push({ ...stored, name: 'lm_head.weight' });
   }
-  const rename = exportedName(pretrained.isBackbone, weights[0]!.name);
+  const rename = exportedName(pretrained.isBackbone, weights[0]?.name);
   const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + rename(entry.name) }));
   const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
   const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
@@ -265,7 +265,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   stateDict.push(...copies.tensors);
   // A multimodal model keeps the keys of its files, which `AutoModel` reads too, because its vision tower is copied.
   const dropsPrefix = pretrained.isBackbone && !multimodalModels.has(pretrained.config['model_type']);
-  const rename = exportedName(dropsPrefix, weights[0]!.keys[0]!);
+  const rename = exportedName(dropsPrefix, weights[0]?.keys[0]);
   const renamed = stateDict.map((tensor) => ({ ...tensor, name: rename(tensor.name) }));
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};

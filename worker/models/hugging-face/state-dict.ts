@@ -47,7 +47,7 @@ const withoutPrefix = (key: string) => key.slice(key.indexOf('.') + 1);
 export const prefixOf = (key: string) => key.slice(0, key.indexOf('.') + 1);
 
 /** Returns a function that gives a name as `AutoModel` has it, if the model has no head. Other names are kept. */
-export function exportedName(isBackbone: boolean | undefined, firstName: string): (name: string) => string {
+export function exportedName(isBackbone: boolean | undefined, firstName = ''): (name: string) => string {
   const prefix = prefixOf(firstName);
   return (name) => (isBackbone && name.startsWith(prefix) ? name.slice(prefix.length) : name);
 }
