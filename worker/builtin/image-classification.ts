@@ -6,14 +6,14 @@ import { z } from 'zod';
 import { classNamed, distinctNames } from '../data/class-names.ts';
 import { splitHashOf } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
-import { describeImages, findDeepGrayImage, type ImageFolder, imageFolder } from '../data/image/folder.ts';
+import { deepGrayWarningOfFolder, describeImages, type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
 import { namesHeldOutSplit, refuseSplitsAsClasses } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
 import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
 import { listOfFiles } from '../data/shards/files.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
-import { formatInteger, quoted } from '../format.ts';
+import { formatInteger } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
@@ -276,11 +276,8 @@ async function summarize(
     const doubts: string[] = [];
     if (unread.length > 0)
       doubts.push(`the subdirectories ${textOf(unread)} are not read; list them in classes, or remove them`);
-    const deep = await findDeepGrayImage(folder, images);
-    if (deep !== undefined)
-      doubts.push(
-        `gray images with more than 8 bits, such as ${quoted(deep)}, are scaled to 8 bits, but a pipeline of transformers clips them; convert the images to 8 bits, for training and for inference`,
-      );
+    const deepGray = await deepGrayWarningOfFolder(folder, images);
+    if (deepGray !== undefined) doubts.push(deepGray);
     const warning = doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined;
     return { message: parts.join('; '), warning, classSizes };
   });

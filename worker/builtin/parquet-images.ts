@@ -2,7 +2,7 @@ import { statSync } from 'node:fs';
 import { distinctNames } from '../data/class-names.ts';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
-import { loadImage } from '../data/image/folder.ts';
+import { deepGrayWarning, loadImage } from '../data/image/folder.ts';
 import { hasOnlyParquet } from '../data/image/listing.ts';
 import { fieldOf, findImageColumns, type ImageTable, placeOf, readImage, unpackImages } from '../data/image/parquet.ts';
 import { applyTransforms } from '../data/image/pipeline.ts';
@@ -130,6 +130,13 @@ export async function parquetImages(
   ].join('; ');
   if (repeated > 0)
     doubts.push(`${formatCount(repeated, 'image')} also in the training data, so the metrics may look too good`);
+  const deepGray = await sharedAcrossThreads(`depth of the ${split} images`, () =>
+    deepGrayWarning(rows.length, (at) => ({
+      name: placeOf(table, rows[at]!).position,
+      read: () => readImage(table, rows[at]!),
+    })),
+  );
+  if (deepGray !== undefined) doubts.push(deepGray);
   addSummary(message, doubts.length > 0 ? `${name}: ${doubts.join('; ')}` : undefined);
   recordClassSizes(split, classes, classSizes);
   registerInput('rows', () => [

@@ -25,8 +25,9 @@ export async function readColumns(files: readonly DataFile[], wanted: readonly W
   const skip = (error: SampleError) => {
     throw error;
   };
+  const columns = wanted.map(({ name }) => name);
   for (const file of files) {
-    for await (const row of readRows(file, { columns: [], sampleBy: 'line', skip })) {
+    for await (const row of readRows(file, { columns, ignoresOtherCells: true, sampleBy: 'line', skip })) {
       try {
         for (const { add } of collectors) add(row);
       } catch (error) {

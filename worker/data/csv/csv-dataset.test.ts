@@ -113,6 +113,12 @@ describe('csvDataset', () => {
     await assert.rejects(readText('area,city,area,price\n1,Lyon,2,3\n'), /the header has the column area twice/);
   });
 
+  it('does not take a row for blank if only its unused cells are filled', async () => {
+    const columns = { numeric: ['area'], target: 'price' };
+    await assert.rejects(read(`${two},Lyon,\n`, columns), /line 4\): column area is empty/);
+    assert.equal((await read(`${two},"",\n`, columns)).numSamples, 2);
+  });
+
   it('does not mistake an option named features for an encoding', async () => {
     const mistaken = { features: ['area'], target: 'price' };
     await assert.rejects(read(two, mistaken), /has no option features/);

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { crc32 } from 'node:zlib';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../errors/program-error.ts';
+import { quoted } from '../../format.ts';
 import { OutsideFolderError, readListed } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
@@ -118,23 +119,36 @@ export function describeImages(root: string, { pathOf }: ImageFolder, indices: U
 /** Only this many files are checked for their bit depth, since opening a file is slow on network storage. */
 const checkedFiles = 100;
 
-/** Returns the path of a gray image with more than 8 bits, if a sample of the folder's PNG and TIFF files has one. */
-export async function findDeepGrayImage(
+/** Returns a warning if a sample of the images has a gray one with more than 8 bits. */
+export async function deepGrayWarning(
+  count: number,
+  imageAt: (index: number) => { name: string; read: () => Buffer },
+): Promise<string | undefined> {
+  for (const { name, read } of spread(count, checkedFiles).map(imageAt)) {
+    try {
+      if (!(await isDeepGray(read()))) continue;
+    } catch {
+      // The error is reported when the image is loaded as a sample.
+      continue;
+    }
+    const problem = `gray images with more than 8 bits, such as ${name}, are scaled to 8 bits`;
+    return `${problem}, but a pipeline of transformers clips them; convert the images to 8 bits, for training and for inference`;
+  }
+  return undefined;
+}
+
+/** Like {@link deepGrayWarning}, for the PNG and TIFF files of a folder. */
+export function deepGrayWarningOfFolder(
   root: string,
   { numSamples, pathOf }: ImageFolder,
 ): Promise<string | undefined> {
   const candidates = Uint32Array.from(Array(numSamples).keys()).filter((index) =>
     /\.(png|tiff?)$/i.test(pathOf(index)),
   );
-  for (const at of spread(candidates.length, checkedFiles)) {
+  return deepGrayWarning(candidates.length, (at) => {
     const file = pathOf(candidates[at]!);
-    try {
-      if (await isDeepGray(readListed(path.join(root, file), maxImageFileBytes, root))) return file;
-    } catch {
-      // The error is reported when the image is loaded as a sample.
-    }
-  }
-  return undefined;
+    return { name: quoted(file), read: () => readListed(path.join(root, file), maxImageFileBytes, root) };
+  });
 }
 
 const sizeOf = (root: string, file: string) => statSync(path.join(root, file), { throwIfNoEntry: false })?.size;

@@ -49,17 +49,21 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
   if (unfinished !== '') yield [finish(unfinished)];
 }
 
-/** Splits a record into cells. Returns undefined if a quote is misplaced or not closed. */
-export function cellsOf(record: string): string[] | undefined {
-  if (!record.includes('"')) return record.split(',');
+/**
+ * Splits a record into cells. Returns undefined if a quote is misplaced or not closed.
+ * @param isIgnored marks the cells that are returned empty. Most of the time goes into making strings.
+ */
+export function cellsOf(record: string, isIgnored: readonly boolean[] = []): string[] | undefined {
   const cells: string[] = [];
+  let quote = record.indexOf('"');
   for (let start = 0; start <= record.length; ) {
-    const isQuoted = record[start] === '"';
+    const isQuoted = quote === start;
     const end = isQuoted ? afterClosingQuote(record, start) : endOfPlainCell(record, start);
     if (end === undefined || (end < record.length && record[end] !== ',')) return undefined;
-    const cell = record.slice(start, end);
-    if (!isQuoted && cell.includes('"')) return undefined;
-    cells.push(isQuoted ? cell.slice(1, -1).replaceAll('""', '"') : cell);
+    if (isQuoted) quote = record.indexOf('"', end);
+    else if (quote >= 0 && quote < end) return undefined;
+    if (isIgnored[cells.length] === true) cells.push('');
+    else cells.push(isQuoted ? record.slice(start + 1, end - 1).replaceAll('""', '"') : record.slice(start, end));
     start = end + 1;
   }
   return cells;

@@ -32,6 +32,8 @@ export interface RowOptions {
   columns: readonly string[];
   sampleBy: 'line' | 'document';
   labelColumn?: string | undefined;
+  /** Whether the cells of a CSV file that are not in `columns` may be left empty. Default: false. */
+  ignoresOtherCells?: boolean;
   /** Creates the error of a Parquet file that has none of `columns`. Default: an error without advice. */
   noColumnsError?: (file: string, present: readonly string[]) => ProgramError;
   /** Called for a corrupt row, and only if no other row is lost with it. */
@@ -208,7 +210,9 @@ const decodeCell = (cell: string) => {
   return bytes.toString();
 };
 
-async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): AsyncGenerator<Row> {
+async function* csvRows(file: string, chunks: Chunks, options: RowOptions): AsyncGenerator<Row> {
+  const { columns, ignoresOtherCells = false, skip } = options;
+  let isIgnored: boolean[] = [];
   let header: string[] | undefined;
   let emptyRow: Record<string, string> = {};
   const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
@@ -216,7 +220,7 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
     if (text === undefined)
       throw unskippable(file, position, `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`);
     if (header === undefined) requireCommas(file, text);
-    const raw = cellsOf(text);
+    const raw = cellsOf(text, isIgnored);
     if (raw === undefined)
       throw unskippable(
         file,
@@ -224,7 +228,7 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
         'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
       );
     // Spreadsheets write an empty row as its commas.
-    if (raw.every((cell) => /^[ \t]*$/.test(cell))) return undefined;
+    if (/^[ \t,"]*$/.test(text) && cellsOf(text)!.every((cell) => cell.trim() === '')) return undefined;
     try {
       if (header !== undefined && raw.length !== header.length)
         throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
@@ -232,11 +236,12 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
       if (header === undefined) {
         header = columnNames(cells);
         emptyRow = Object.fromEntries(header.map((name) => [name, '']));
+        isIgnored = header.map((name) => ignoresOtherCells && !columns.includes(name));
         return undefined;
       }
       // Copying an object is several times faster than building one key by key.
       const value = { ...emptyRow };
-      for (let at = 0; at < cells.length; at++) value[header[at]!] = cells[at]!;
+      for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
       return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
