@@ -13,14 +13,21 @@ import { type DistributedOptions, trainDistributed } from './train/distributed.t
 import { summarizeRanks } from './train/distributed-summary.ts';
 
 const options = {
-  /** Each variant runs this often. The variants alternate. */
+  /** Each variant runs this often. The variants run at the same time, since they mostly wait. */
   runs: { type: 'string', default: '3' },
   /** The steps that are timed after the trial. */
-  steps: { type: 'string', default: '40' },
+  steps: { type: 'string', default: '30' },
   json: { type: 'boolean', default: false },
 } as const;
 
-const gpu: EmulatorSettings = { computes: 0, executionMs: 3, autotuningMs: 0, bytesPerSecond: 44e6 };
+/** Slow enough that the delays of a busy host hardly count. */
+const gpu: EmulatorSettings = {
+  computes: 0,
+  executionMs: 14,
+  autotuningMs: 0,
+  bytesPerSecond: 8e6,
+  maxTransferMs: 1000,
+};
 
 const links: Readonly<Record<string, EmulatorSettings>> = {
   'equal speed at all sizes': {},
@@ -67,10 +74,10 @@ export async function run(argv: string[]): Promise<void> {
   for (const [link, settings] of Object.entries(links)) {
     const result: Result = { link, Priority: [], FIFO: [], unset: [] };
     for (let round = 0; round < runs; round++) {
-      for (const name of Object.keys(variants) as (keyof typeof variants)[]) {
-        result[name].push(await measure({ ...training, ...variants[name] }, settings));
-        console.error(JSON.stringify({ link, variant: name, ...result[name].at(-1) }));
-      }
+      const names = Object.keys(variants) as (keyof typeof variants)[];
+      const measured = await Promise.all(names.map((name) => measure({ ...training, ...variants[name] }, settings)));
+      for (const [at, name] of names.entries()) result[name].push(measured[at]!);
+      console.error(JSON.stringify({ link, names, measured }));
     }
     results.push(result);
   }

@@ -37,8 +37,10 @@ const variables = {
   executionMs: 'EMULATED_GPU_EXECUTION_MS',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */
   ledger: 'EMULATED_GPU_LEDGER',
-  /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. No collective takes more than 0.1 s. */
+  /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. */
   bytesPerSecond: 'EMULATED_NCCL_BYTES_PER_SECOND',
+  /** The longest time of a collective on that link. By default 100. */
+  maxTransferMs: 'EMULATED_NCCL_MAX_TRANSFER_MS',
   /** A smaller all-reduce takes 1.5 times as long, so that a split bucket is slower than a whole one. */
   ringBelowBytes: 'EMULATED_NCCL_RING_BELOW_BYTES',
   /** 1 lets the collectives of different communicators overlap. */

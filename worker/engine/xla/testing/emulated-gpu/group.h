@@ -171,9 +171,6 @@ class Group : public std::enable_shared_from_this<Group> {
   const int rank, ranks;
 
  private:
-  // Without a limit, the large collectives of the calibration would take minutes on a link that slows a small model.
-  static constexpr std::chrono::duration<double> kMaxTransferTime{0.1};
-
   Group(const fs::path& folder, int rank, int ranks) : folder(folder), rank(rank), ranks(ranks), mailboxes_(ranks) {}
 
   std::string FileOf(int of) const { return folder / ("rank-" + std::to_string(of)); }
@@ -190,10 +187,12 @@ class Group : public std::enable_shared_from_this<Group> {
     if (collective.kind == Kind::kAllReduce) sent_bytes *= 2;
     if (collective.kind == Kind::kAllToAll) sent_bytes /= 2;
     const std::chrono::duration<double> time(sent_bytes / bytes_per_second);
+    // Without a limit, the large collectives of the calibration would take minutes on a link that slows a small model.
+    const std::chrono::duration<double> max_time(Setting("EMULATED_NCCL_MAX_TRANSFER_MS", 100) / 1000.0);
     // NCCL picks its algorithm by size. Between two nodes, its ring sends 1.5 times as much as its tree.
     const bool is_ring =
         collective.kind == Kind::kAllReduce && collective.bytes() < Setting("EMULATED_NCCL_RING_BELOW_BYTES", 0);
-    return std::chrono::duration_cast<Clock::duration>(std::min(time, kMaxTransferTime) * (is_ring ? 1.5 : 1));
+    return std::chrono::duration_cast<Clock::duration>(std::min(time, max_time) * (is_ring ? 1.5 : 1));
   }
 
   void Send(const Collective& collective, char* address) {
