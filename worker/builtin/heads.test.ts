@@ -355,6 +355,14 @@ describe('classifiers and reward models', function () {
         assert.ok(later.at(-1)!['loss']! < before!['loss']!);
       });
 
+      it(`learns in ${name} with FP8 from almost the exact loss @native @slow`, async () => {
+        const [exact] = await (await jobOf({ lora: {} })).train();
+        const [before, ...later] = await (await jobOf({ lora: {}, quantization: 'fp8' })).train('xla');
+        const difference = Math.abs(before!['loss']! / exact!['loss']! - 1);
+        assert.ok(difference > 0 && difference < 0.01, `the loss differs by ${difference}`);
+        assert.ok(later.at(-1)!['loss']! < before!['loss']!);
+      });
+
       it(`finds the last tokens in ${name} beyond what bfloat16 can count, with QLoRA @native`, async () => {
         const long = { data: write(Array.from({ length: 8 }, () => given).flat()), sequenceLength: 640, packing: true };
         const config = { max_position_embeddings: 640, initializer_range: 1 };
