@@ -19,8 +19,9 @@ struct ElementType {
 };
 
 inline constexpr ElementType kElementTypes[] = {
-    {"f32", PJRT_Buffer_Type_F32, 4},  {"bf16", PJRT_Buffer_Type_BF16, 2}, {"i32", PJRT_Buffer_Type_S32, 4},
-    {"ui32", PJRT_Buffer_Type_U32, 4}, {"ui8", PJRT_Buffer_Type_U8, 1},    {"i1", PJRT_Buffer_Type_PRED, 1},
+    {"f32", PJRT_Buffer_Type_F32, 4},           {"bf16", PJRT_Buffer_Type_BF16, 2}, {"i32", PJRT_Buffer_Type_S32, 4},
+    {"ui32", PJRT_Buffer_Type_U32, 4},          {"ui8", PJRT_Buffer_Type_U8, 1},    {"i1", PJRT_Buffer_Type_PRED, 1},
+    {"f8E4M3FN", PJRT_Buffer_Type_F8E4M3FN, 1},
 };
 
 struct TensorType {
