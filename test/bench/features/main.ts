@@ -21,7 +21,7 @@ interface Feature {
   /** `folder` has the files of inputs.py for `scale`. */
   training: (scale: number, folder: string) => Record<string, unknown>;
   /** The commands that are timed, one after the other. Default: only `run`. */
-  commands?: readonly ('validate' | 'plan' | 'run' | 'export' | 'explain')[];
+  commands?: readonly ('validate' | 'plan' | 'run' | 'export')[];
   /** The arguments of peers.py. The peer is compared with what the command takes beyond its time for a tiny input. */
   peer?: (folder: string) => string[];
 }
@@ -84,7 +84,7 @@ const features: readonly Feature[] = [
     parameters: { imageSize: 64 },
     globalBatchSize: 2 * scale,
   })),
-  { ...builtin('gpt2', '4 layers', deepGpt), commands: ['validate', 'plan', 'run', 'export', 'explain'] },
+  { ...builtin('gpt2', '4 layers', deepGpt), commands: ['validate', 'plan', 'run', 'export'] },
   fineTuning('causal-lm', 'llama', 'chats.jsonl', '2,000 chats'),
   fineTuning('dpo', 'llama', 'pairs.jsonl', '2,000 pairs'),
   fineTuning('reward-model', 'llama', 'pairs.jsonl', '2,000 pairs'),
@@ -116,7 +116,7 @@ export async function run(argv: string[]): Promise<void> {
     const directory = mkdtempSync(path.join(root.path, 'job-'));
     const manifest = writeJob(directory, training(scale, folderOf(scale)));
     return await Array.fromAsync(commands, async (command) => {
-      const target = command === 'export' || command === 'explain' ? 'job' : manifest;
+      const target = command === 'export' ? 'job' : manifest;
       const env = { ...emptyCaches(path.join(directory, `cache-${command}`)), PJRT_NPROC: '1' };
       return (await timed([...hayateCommand, command, target], directory, env)).cpuSeconds;
     });
