@@ -1,4 +1,4 @@
-import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-config.ts';
+import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-report.ts';
 
 /** Formats bytes with three significant digits and binary units. */
 export function formatBytes(bytes: number): string {

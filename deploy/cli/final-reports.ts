@@ -1,5 +1,5 @@
 /** Parses the reports that the ranks of a job write at its end. */
-import { type FinalReport, finalReport } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, finalReport } from '@hayate/crds/worker-report.ts';
 
 export interface FinalReports {
   /** The readable reports, sorted by rank. */

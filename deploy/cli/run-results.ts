@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
-import { type FinalReport, terminationMessage } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, terminationMessage } from '@hayate/crds/worker-report.ts';
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
 import { collectReports, type FinalReports, readFinalReport } from './final-reports.ts';

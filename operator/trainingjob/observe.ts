@@ -7,7 +7,7 @@ import {
   type ReportedValidation,
   startupPhases,
   type WorkerReport,
-} from '@hayate/crds/worker-config.ts';
+} from '@hayate/crds/worker-report.ts';
 import { maxReplicas } from '@hayate/crds/workers.ts';
 import type { NetworkPolicy, Node, PersistentVolume, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';

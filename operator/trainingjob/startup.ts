@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
-import { describeSlowest } from '@hayate/crds/worker-config.ts';
+import { describeSlowest } from '@hayate/crds/worker-report.ts';
 import type { Pod } from '../kube/core.ts';
 import { type DesiredCondition, hasTrained, startMessage } from './conditions.ts';
 import type { Wait } from './decision.ts';

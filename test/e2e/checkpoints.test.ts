@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import { small, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
 describe('resuming from checkpoints @e2e', function () {

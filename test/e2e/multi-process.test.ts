@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import {
   createJob,
   digests,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import type { FinalReport, ScheduleComparison } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, ScheduleComparison } from '@hayate/crds/worker-report.ts';
 import type { WorkerGroupOptions, WorkerProcess, WorkerRig } from './worker-group.ts';
 
 /** A program in ./programs. */

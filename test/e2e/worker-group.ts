@@ -4,15 +4,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
+import { configVariable, encodeWorkerConfig, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import {
-  configVariable,
-  encodeWorkerConfig,
   type FinalReport,
   finalReport,
   type TerminationMessage,
   terminationMessage,
-  type WorkerConfig,
-} from '@hayate/crds/worker-config.ts';
+} from '@hayate/crds/worker-report.ts';
 import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
 import { credentialsEnv } from '../security/credentials.ts';
 

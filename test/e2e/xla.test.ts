@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import { defaultCacheDirectory } from '../../worker/compile/executable-cache.ts';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';

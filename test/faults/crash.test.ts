@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { terminationMessage } from '@hayate/crds/worker-config.ts';
+import { terminationMessage } from '@hayate/crds/worker-report.ts';
 import { createJob, freshCluster, isFinished, mnistJob, waitForJob } from '../e2e/local-cluster.ts';
 
 const program = path.resolve(import.meta.dirname, '../e2e/programs/segfault.ts');

@@ -5,7 +5,7 @@ import { connect } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import { encodeHello, fenceHash } from '../../worker/communication/transport/hello.ts';
 import { grpcLink } from '../../worker/membership/dial.ts';
 import { ControlService } from '../../worker/membership/generated/control.ts';

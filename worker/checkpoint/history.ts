@@ -1,5 +1,5 @@
 import { reportedWarnings } from '@hayate/crds/warnings.ts';
-import { recyclingComparison, scheduleComparison } from '@hayate/crds/worker-config.ts';
+import { recyclingComparison, scheduleComparison } from '@hayate/crds/worker-report.ts';
 import { z } from 'zod';
 import { timeline } from '../communication/timeline/recorded-step.ts';
 import { stepMemory } from '../memory/profile.ts';

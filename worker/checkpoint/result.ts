@@ -1,5 +1,5 @@
 import { Redactor } from '@hayate/crds/redact.ts';
-import { type FinalReport, finalReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, finalReport, workerReport } from '@hayate/crds/worker-report.ts';
 import { z } from 'zod';
 import { joinLocation } from '../io/storage/location.ts';
 import type { Storage } from '../io/storage/storage.ts';

@@ -1,4 +1,4 @@
-import type { RecyclingComparison } from '@hayate/crds/worker-config.ts';
+import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
 import { fastestStrategy } from './budget/search.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { Planner } from './planner.ts';

@@ -1,5 +1,5 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
-import type { RecyclingComparison } from '@hayate/crds/worker-config.ts';
+import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Doublings } from '../communication/schedule/advice.ts';

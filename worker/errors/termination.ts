@@ -1,5 +1,5 @@
 import type { exitCodes, FailureClass } from '@hayate/crds/exit-codes.ts';
-import type { StartupPlan } from '@hayate/crds/worker-config.ts';
+import type { StartupPlan } from '@hayate/crds/worker-report.ts';
 
 /** The reasons that a worker reports in `status.failures`. Each needs an entry in docs/guides/runbook.md. */
 export const failureReasons = [

@@ -1,6 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { onlyEvaluates, type RecyclingComparison, type ScheduleComparison } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-report.ts';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import type { FewerPods } from '../compile/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';

@@ -1,5 +1,5 @@
 import * as grpc from '@grpc/grpc-js';
-import type { GroupStartup, Straggler } from '@hayate/crds/worker-config.ts';
+import type { GroupStartup, Straggler } from '@hayate/crds/worker-report.ts';
 import { aggregateConfusionMatrix, aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, type MemberMessage, type Question } from './channel.ts';
 import {

@@ -1,5 +1,5 @@
 import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
-import { describeSlowest, type GroupStartup, startupPhases } from '@hayate/crds/worker-config.ts';
+import { describeSlowest, type GroupStartup, startupPhases } from '@hayate/crds/worker-report.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
 import { blame, linkCheckMs, mayBeNetworkFailure } from './blame.ts';

@@ -1,4 +1,4 @@
-import type { Straggler } from '@hayate/crds/worker-config.ts';
+import type { Straggler } from '@hayate/crds/worker-report.ts';
 import { median } from '../communication/calibrate.ts';
 import type { StepTotals } from './generated/control.ts';
 

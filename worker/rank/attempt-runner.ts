@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { Termination } from '../errors/termination.ts';
 import { type Context, times } from './context.ts';
 import { mayRejoin } from './group/may-rejoin.ts';

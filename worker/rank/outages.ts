@@ -1,4 +1,4 @@
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 

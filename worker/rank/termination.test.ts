@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
-import { terminationMessage } from '@hayate/crds/worker-config.ts';
+import { terminationMessage } from '@hayate/crds/worker-report.ts';
 import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { StorageError, storageError } from '../io/storage/storage-error.ts';

@@ -1,5 +1,5 @@
 import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
-import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';

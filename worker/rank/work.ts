@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
-import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import { jobDirectory } from '../checkpoint/job-directory.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';

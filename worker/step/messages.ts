@@ -1,5 +1,5 @@
 import type { WarningReason } from '@hayate/crds/warnings.ts';
-import type { StartupPhase } from '@hayate/crds/worker-config.ts';
+import type { StartupPhase } from '@hayate/crds/worker-report.ts';
 import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { TrialResult } from '../communication/schedule/order-trial.ts';

@@ -4,7 +4,7 @@ import { isS3Url, isUnsupportedUrl } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
-import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-report.ts';
 import { isLocalCluster } from '@hayate/local/api/kubeconfig.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';

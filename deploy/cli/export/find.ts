@@ -1,7 +1,7 @@
 import { existsSync, lstatSync, mkdirSync, readdirSync, readlinkSync, statSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
-import { finalReport } from '@hayate/crds/worker-config.ts';
+import { finalReport } from '@hayate/crds/worker-report.ts';
 import { runDirectory, workDirectory as workDirectoryOf } from '@hayate/local/kubelet/pod-process.ts';
 import { jobNameIn, lastSavedMsOf, stepOf } from '@hayate/worker/inspect/model.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { describeTransfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, timeLeftEstimator } from '@hayate/crds/worker-report.ts';
 import { type JobState, observeJob, observeReport } from './job-state.ts';
 import { eventLines, plainProgress, progressLine } from './view.ts';
 

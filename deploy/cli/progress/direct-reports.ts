@@ -3,8 +3,8 @@ import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
+import { type WorkerReport, workerReport } from '@hayate/crds/worker-report.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 

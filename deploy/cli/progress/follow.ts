@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { dependencyNames } from '@hayate/crds/depends-on.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { isLoginFailure } from '@hayate/operator/kube/errors.ts';

@@ -4,7 +4,7 @@ import { type FailureClass, failureMessages, linkDown } from '@hayate/crds/exit-
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
-import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { LogLine } from './worker-log.ts';
 
 export interface JobState {

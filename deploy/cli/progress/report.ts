@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
-import { type FinalReport, recyclingComparison } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, recyclingComparison } from '@hayate/crds/worker-report.ts';
 import {
   describeRecycling,
   describeSchedules,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { textOutput } from '../output.ts';
 import { initialState, type JobState, lastRootCause, observeJob, observeReport } from './job-state.ts';
 import { finishedEvent, type JobResult, nextSteps, reportLines } from './report.ts';

@@ -6,7 +6,7 @@ import {
   isOfStartup,
   type Network,
   type Transfer,
-} from '@hayate/crds/worker-config.ts';
+} from '@hayate/crds/worker-report.ts';
 import {
   digits,
   formatBytes,

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { type LoggedValidation, loggedValidation } from '@hayate/crds/worker-config.ts';
+import { type LoggedValidation, loggedValidation } from '@hayate/crds/worker-report.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 

@@ -2,7 +2,7 @@
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused, serviceUnavailable } from '@hayate/crds/waiting.ts';
-import { type StartupPlan, type TerminationMessage, terminationMessage } from '@hayate/crds/worker-config.ts';
+import { type StartupPlan, type TerminationMessage, terminationMessage } from '@hayate/crds/worker-report.ts';
 import { hostnameLabel, type Pod, type Terminated } from '../../kube/core.ts';
 import { workerContainer } from '../desired/labels.ts';
 import {

@@ -1,4 +1,4 @@
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 
 /** A worker's answer to the operator's poll: which peers and services the worker can reach. */
 export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachability' | 'outage' | 'reachesStorage'> {

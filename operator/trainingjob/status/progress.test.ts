@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import { type AddressInfo } from 'node:net';
-import { type WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { Pod } from '../../kube/core.ts';
 import { ManualClock } from '../../kube/testing/manual-clock.ts';
 import { parseReport, ReportReader } from './progress.ts';

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { statusPath } from '@hayate/crds/credentials.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
-import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-report.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';

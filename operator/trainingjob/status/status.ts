@@ -4,7 +4,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Condition, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { knownReason, warningConditions } from '@hayate/crds/warnings.ts';
-import { describeStraggler, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
+import { describeStraggler, weightMismatchPrefix } from '@hayate/crds/worker-report.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { EventContent } from '../../kube/events.ts';
 import {

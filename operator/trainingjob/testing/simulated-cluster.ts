@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import { labels } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import { hasEnded, type NetworkPolicy, type Pod, type Service, type Terminated } from '../../kube/core.ts';
 import type { ApiError } from '../../kube/errors.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';

@@ -1,7 +1,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import { complete, outputs } from '../../e2e/outcomes.ts';
 import type { WorkerGroupOptions, WorkerProcess, WorkerRig } from '../../e2e/worker-group.ts';
 

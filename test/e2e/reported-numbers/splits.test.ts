@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { workerReport } from '@hayate/crds/worker-config.ts';
+import { workerReport } from '@hayate/crds/worker-report.ts';
 import { installProblem } from '../../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { missingForNetwork } from '../../bench/network.ts';

@@ -1,4 +1,4 @@
-import type { ScheduleComparison } from '@hayate/crds/worker-config.ts';
+import type { ScheduleComparison } from '@hayate/crds/worker-report.ts';
 import { type AllReducePlan, type LinkConstants } from '../types.ts';
 import { computeSecondsOf, type Operation, predictUpdate } from './predict-step.ts';
 

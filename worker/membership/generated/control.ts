@@ -260,7 +260,7 @@ export interface Heartbeat {
 }
 
 export interface RankStartup {
-  /** A StartupPhase from crds/worker-config.ts. */
+  /** A StartupPhase from crds/worker-report.ts. */
   readonly phase: string;
   /** Grows whenever the member makes progress. */
   readonly advances: number;

@@ -1,5 +1,5 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
-import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
+import { weightMismatchPrefix } from '@hayate/crds/worker-report.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { LoadingRules, SavedModel } from '../../graph/saved-model.ts';

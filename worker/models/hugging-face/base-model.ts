@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { realpath } from 'node:fs/promises';
 import { basename, isAbsolute } from 'node:path';
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { openFile } from '../../checkpoint/file.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';

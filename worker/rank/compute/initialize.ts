@@ -1,4 +1,4 @@
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
 import type { ReadingShare } from '../../checkpoint/pieces.ts';
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';

@@ -1,4 +1,4 @@
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';

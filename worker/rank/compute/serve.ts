@@ -1,5 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
-import { onlyEvaluates, type Transfer, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,

@@ -1,6 +1,6 @@
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { Warning } from '@hayate/crds/warnings.ts';
-import type { Network } from '@hayate/crds/worker-config.ts';
+import type { Network } from '@hayate/crds/worker-report.ts';
 import { memlockAdvice, memlockFailure } from '../../engine/xla/nccl/nccl-problems.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { Reachability } from '@hayate/crds/worker-config.ts';
+import type { Reachability } from '@hayate/crds/worker-report.ts';
 import { credentials } from '../../../test/security/credentials.ts';
 import type { Address } from '../../communication/transport/connector.ts';
 import { type ControlPort, openControlPort } from '../../membership/control-port.ts';

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import type { Reachability } from '@hayate/crds/worker-config.ts';
+import type { Reachability } from '@hayate/crds/worker-report.ts';
 import { type Address, formatAddress } from '../../communication/transport/connector.ts';
 import type { Announcement } from '../../membership/generated/control.ts';
 import { localAddressFor } from '../../membership/hosts.ts';

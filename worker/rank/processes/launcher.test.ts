@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { terminationMessage } from '@hayate/crds/worker-config.ts';
+import { terminationMessage } from '@hayate/crds/worker-report.ts';
 import * as fc from 'fast-check';
 import pino from 'pino';
 import { joinMetrics, type ProcessExit, waitForExits, workerExit } from './launcher.ts';

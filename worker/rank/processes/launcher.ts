@@ -9,7 +9,7 @@ import { causeDistances, exitCodes, failureClass } from '@hayate/crds/exit-codes
 import { loopbackAddress } from '@hayate/crds/ip-families.ts';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
-import { type TerminationMessage, terminationMessage, workerReport } from '@hayate/crds/worker-config.ts';
+import { type TerminationMessage, terminationMessage, workerReport } from '@hayate/crds/worker-report.ts';
 import { Registry } from 'prom-client';
 import type { FailureReason } from '../../errors/termination.ts';
 import type { Context } from '../context.ts';

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import { onlyEvaluates, type Transfer, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import type { Transfer, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';

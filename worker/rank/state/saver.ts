@@ -1,5 +1,5 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
-import type { FinalReport } from '@hayate/crds/worker-config.ts';
+import type { FinalReport } from '@hayate/crds/worker-report.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
 import { earlierExporter, modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';

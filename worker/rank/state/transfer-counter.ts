@@ -1,4 +1,4 @@
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { smallStateBytes } from '../../checkpoint/state-buffer.ts';
 
 /**

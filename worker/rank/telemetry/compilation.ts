@@ -1,4 +1,4 @@
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { CompileProgress } from '../../engine/engine.ts';
 
 /** Interval between log messages while a rank compiles, validates or runs a slow first step. */

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer } from 'node:net';
 import { Redactor } from '@hayate/crds/redact.ts';
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import { ConnectionRateLimit, listenBacklog } from '../../communication/auth/rate-limit.ts';
 import { UnauthenticatedSockets } from '../../communication/auth/unauthenticated.ts';
 import { portInUse } from '../../errors/port-in-use.ts';

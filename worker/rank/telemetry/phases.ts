@@ -1,4 +1,4 @@
-import { describeStartup, type StartupPhase, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import { describeStartup, type StartupPhase, type WorkerReport } from '@hayate/crds/worker-report.ts';
 
 /** Measures how long each startup phase takes until the first step ends. Also times each validation. */
 export class PhaseTracker {

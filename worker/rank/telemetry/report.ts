@@ -1,6 +1,7 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import type { FinalReport, Network, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, Network, Straggler, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { samplesOfRank, splitBatch } from '@hayate/crds/world-size.ts';
 import {
   withStep as extendCurve,

@@ -2,13 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import {
-  encodeWorkerConfig,
-  finalReport as finalReportSchema,
-  parseWorkerConfig,
-  type WorkerConfig,
-  workerReport as workerReportSchema,
-} from '@hayate/crds/worker-config.ts';
+import { encodeWorkerConfig, parseWorkerConfig, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { finalReport as finalReportSchema, workerReport as workerReportSchema } from '@hayate/crds/worker-report.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { hostFloat32 } from '../../engine/engine.ts';
 import type { Context } from '../context.ts';

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import {
   describeStraggler,
   describeTransfer,
@@ -8,14 +9,13 @@ import {
   type GroupStartup,
   isOfStartup,
   type Network,
-  onlyEvaluates,
   type Reachability,
   type StartupPhase,
   type Straggler,
   type Transfer,
   timeLeftEstimator,
   type WorkerReport,
-} from '@hayate/crds/worker-config.ts';
+} from '@hayate/crds/worker-report.ts';
 import {
   type Completion,
   type History,

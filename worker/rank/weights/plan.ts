@@ -1,6 +1,7 @@
 import { basename } from 'node:path';
 import { redactUrls } from '@hayate/crds/redact.ts';
-import type { WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { Layout } from '../../checkpoint/format.ts';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { type JobIdentity, parameterChanges, planResume, resumedCounters } from '../../checkpoint/identity.ts';
