@@ -120,11 +120,9 @@ describe('workers on emulated GPUs', function () {
     };
   }
 
-  /** With Int4 or FP8, a value that differs in its last bit may be rounded to another level. */
+  /** With Int4, a value that differs in its last bit may be rounded to another level. */
   const methods: Record<string, [job: WorkerGroupOptions, parameters: Record<string, unknown>, tolerance: number]> = {
     'LoRA, Hybrid, Int4': [{ sharding: 'Hybrid', quantization: 'Int4' }, {}, 2e-2],
-    'FP8, two copies': [{ sharding: 'None' }, { quantization: 'fp8' }, 2e-2],
-    'FP8, Full': [{ sharding: 'Full' }, { quantization: 'fp8' }, 2e-2],
     'QLoRA, Full': [{ sharding: 'Full' }, { quantization: 'nf4' }, 1e-4],
   };
   for (const [name, [options, parameters, tolerance]] of Object.entries(methods)) {
@@ -140,4 +138,22 @@ describe('workers on emulated GPUs', function () {
       if (isExact) assert.equal(actual.completion!.after, expected.completion!.after);
     });
   }
+
+  // Only one step is compared. After it, the weights differ in their last bits, and FP8 rounds some values differently.
+  for (const [sharding, copies] of [
+    ['None', /fp8 keeps two copies/],
+    ['Full', /fp8 keeps one copy/],
+  ] as const)
+    it(`compute the gradients of CPUs with FP8, on two ranks with the sharding ${sharding} @long`, async () => {
+      // With this epsilon, Adam's first update is proportional to the gradient, and it dwarfs the initial weights.
+      const parameters = { quantization: 'fp8', adamEpsilon: 100, learningRate: 10_000, validationSplit: 0 };
+      const job = { ...expertsJob({ ...parameters, validationEverySteps: undefined }), steps: 1 };
+      const { workers } = await complete(rig, await rig.onGpus({ ...job, worldSize: 2, sharding }));
+      assert.match(outputs(workers), copies);
+      await complete(rig, rig.onCpus({ ...job, worldSize: 1 }));
+      const expected = await rig.weights('reference');
+      const error = relativeError(await rig.weights(), expected);
+      console.log(`      the weights differ by ${error.toExponential(1)}`);
+      assert.ok(expected.some((weight) => Math.abs(weight) > 1) && error < 1e-4);
+    });
 });

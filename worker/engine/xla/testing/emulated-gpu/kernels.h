@@ -121,22 +121,29 @@ class Kernel {
             [](PJRT_Executable* executable) { CPU_CALL(Cpu(), Executable_Destroy, .executable = executable); }};
   }
 
+  // The older emitters, which XLA_FLAGS selects, do not always round to the nearest number of FP8.
+  static bool NeedsFusionEmitters(const std::string& module) { return module.find("f8E4M3FN") != std::string::npos; }
+
   static PJRT_LoadedExecutable* Compile(std::string module) {
     // A CompileOptionsProto for one replica and one partition. XLA_FLAGS has the other options.
     constexpr std::string_view kOptions = "\x1a\x04\x20\x01\x28\x01", kFormat = "mlir";
+    constexpr std::string_view kFusionEmitters = "\x3a\x21\x0a\x1bxla_cpu_use_fusion_emitters\x12\x02\x10\x01";
+    std::string options(kOptions);
+    if (NeedsFusionEmitters(module)) options += kFusionEmitters;
     const PJRT_Program program{.struct_size = PJRT_Program_STRUCT_SIZE,
                                .code = module.data(),
                                .code_size = module.size(),
                                .format = kFormat.data(),
                                .format_size = kFormat.size()};
     return CPU_CALL(Cpu(), Client_Compile, .client = Cpu().client, .program = &program,
-                    .compile_options = kOptions.data(), .compile_options_size = kOptions.size())
+                    .compile_options = options.data(), .compile_options_size = options.size())
         .executable;
   }
 
   // Compiling would take most of the time of a test, so all processes share a cache, and one of them compiles.
   static PJRT_LoadedExecutable* LoadOrCompile(const std::string& module, const std::string& key) {
-    const std::string file = TextSetting("EMULATED_GPU_KERNELS") + "/" + key;
+    const std::string file =
+        TextSetting("EMULATED_GPU_KERNELS") + "/" + key + (NeedsFusionEmitters(module) ? "-fusion-emitters" : "");
     const std::unique_ptr<FILE, int (*)(FILE*)> lock(std::fopen((file + ".lock").c_str(), "we"), std::fclose);
     if (lock == nullptr) Reject("cannot write to " + file);
     flock(fileno(lock.get()), LOCK_EX);
