@@ -16,7 +16,7 @@ export default defineTraining({
   parameters: z.object({
     model: z.string(),
     rank: z.int().default(2),
-    quantization: z.literal('nf4').optional(),
+    quantization: z.enum(['fp8', 'nf4']).optional(),
   }),
   model: async (tf, { model, rank, quantization }) =>
     (await fromPretrained(model)).build(tf, { sequenceLength, lora: rank > 0 ? { rank } : undefined, quantization }),
