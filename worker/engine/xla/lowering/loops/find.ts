@@ -124,7 +124,7 @@ class LoopFinder {
       if (this.#signatures[at] !== this.#signatures[at + period]) return undefined;
       const seconds = this.#operands[at + period]!;
       const operands = this.#operands[at]!.map((first, position) => {
-        return this.#operandOf(first, seconds[position]!, at, start - maxLag * period);
+        return this.#operandOf(first, seconds[position]!, at, { start, period });
       });
       if (!operands.every((operand) => operand !== undefined)) return undefined;
       iteration.push(operands);
@@ -132,15 +132,21 @@ class LoopFinder {
     return iteration;
   }
 
-  #operandOf(first: number, second: number, readerAt: number, earliestAt: number): Operand | undefined {
-    if (first === second) return { kind: 'invariant', id: first };
+  #operandOf(
+    first: number,
+    second: number,
+    readerAt: number,
+    { start, period }: Pick<Loop, 'start' | 'period'>,
+  ): Operand | undefined {
+    const producer = this.#producers.get(first);
+    // If later iterations read a value of the first one, the loop can begin only after that value.
+    if (first === second) return (producer?.at ?? -1) < start ? { kind: 'invariant', id: first } : undefined;
     const row = this.rows.get(first);
     const nextRow = this.rows.get(second);
     if (row !== undefined && row.stack === nextRow?.stack) {
       return { kind: 'row', stack: row.stack, first: row.index, stride: nextRow.index - row.index };
     }
-    const producer = this.#producers.get(first);
-    if (producer === undefined || producer.at < earliestAt) return undefined;
+    if (producer === undefined || producer.at < start - maxLag * period) return undefined;
     return { kind: 'computed', distance: readerAt - producer.at, output: producer.output };
   }
 

@@ -73,11 +73,27 @@ class Scan extends tf.layers.Layer {
   }
 }
 
+/** Subtracts the value of the first time step from that of each time step. */
+class Change extends tf.layers.Layer {
+  static className = 'Change';
+
+  override call(inputs: Tensor | Tensor[]): Tensor {
+    let first: Tensor | undefined;
+    const changes = tf.unstack([inputs].flat()[0]!, 1).map((x) => {
+      const value = tf.tanh(x);
+      first ??= value;
+      return tf.sub(value, first);
+    });
+    return tf.stack(changes, 1);
+  }
+}
+
 const networks: Record<string, () => Layer[]> = {
   'stacked LSTMs': () => [tf.layers.lstm(sequences), tf.layers.lstm({ units: 5 })],
   'a GRU': () => [tf.layers.gru(sequences)],
   'a backwards SimpleRNN': () => [tf.layers.simpleRNN({ units: 3, goBackwards: true })],
   'a masked, bidirectional LSTM': () => [tf.layers.bidirectional({ layer: tf.layers.lstm(sequences) })],
+  'a loop that reads its first time step': () => [new Change({})],
   'a time-distributed layer': () => [tf.layers.timeDistributed({ layer: tf.layers.layerNormalization() })],
 };
 
@@ -185,7 +201,7 @@ describe('rolled loops @native', () => {
     const property = fc.asyncProperty(recurrences, fc.integer({ min: 6, max: 22 }), async (recurrence, steps) => {
       loops += await compare(() => [new Scan({ recurrence })], steps);
     });
-    await fc.assert(property, { numRuns: 12, seed: 1 });
+    await fc.assert(property, { numRuns: 16, seed: 1 });
     assert.ok(loops >= 12, `${loops} loops`);
   });
 });
