@@ -17,15 +17,20 @@ import { fixture, readSafetensors, start } from '../models/hugging-face/testing/
 import type { IndexedDataset, TrainingProgram } from '../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
-import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
+import { postedOf, type SingleRankResult, trainSingleRank } from '../step/testing/train-single-rank.ts';
 
 interface Case {
   rows: object[];
   losses: number[];
 }
 
+interface DpoCase extends Case {
+  /** The mean reward margin after the last step. */
+  margin: number;
+}
+
 /** From methods_reference.py. */
-const reference: { template: string; learningRate: number; dpo: Record<string, Case>; classification: Case } =
+const reference: { template: string; learningRate: number; dpo: Record<string, DpoCase>; classification: Case } =
   JSON.parse(readFileSync(fixture('methods.json'), 'utf8'));
 
 describe('fine-tuning methods', function () {
@@ -89,9 +94,12 @@ describe('fine-tuning methods', function () {
   describe('dpo', () => {
     const { rows: pairs } = reference.dpo['texts']!;
 
-    for (const [name, { rows, losses }] of Object.entries(reference.dpo))
-      it(`has TRL's losses on ${name}`, async () => {
-        assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train()).losses, losses);
+    const marginOf = ({ measured }: SingleRankResult) => measured.at(-1)!.metrics['rewardMargin']!;
+
+    for (const [name, { rows, losses, margin }] of Object.entries(reference.dpo))
+      it(`has TRL's losses and margin on ${name}`, async () => {
+        const trained = await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train();
+        assertClose([...trained.losses, marginOf(trained.result)], [...losses, margin]);
       });
 
     it("has TRL's losses in micro-batches", async () => {
@@ -105,15 +113,11 @@ describe('fine-tuning methods', function () {
       ['wasm', '@integration'],
       ['xla', '@native'],
     ] as const)
-      it(`has TRL's losses and the margins of whole logits if its loss is chunked, on ${engine} ${tag}`, async () => {
-        const { rows, losses } = reference.dpo['texts']!;
+      it(`has TRL's losses and margin if its loss is chunked, on ${engine} ${tag}`, async () => {
+        const { rows, losses, margin } = reference.dpo['texts']!;
         const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
-        const whole = await train(engine, undefined, { lossChunks: 1 });
         const chunked = await train(engine, undefined, { lossChunks: 3, forwardSegments: 4 });
-        assertClose(chunked.losses, losses);
-        const marginOf = ({ result }: typeof whole) => result.measured.at(-1)!.metrics['rewardMargin']!;
-        assert.ok(marginOf(whole) > 0.1, String(marginOf(whole)));
-        assertClose([marginOf(chunked)], [marginOf(whole)]);
+        assertClose([...chunked.losses, marginOf(chunked.result)], [...losses, margin]);
       });
 
     it('chunks the heads of both models, with and without LoRA on the head @integration', async () => {

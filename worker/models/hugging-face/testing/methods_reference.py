@@ -41,7 +41,8 @@ def dpo(rows):
         args = arguments(trl.DPOConfig, folder, beta=0.5, gradient_checkpointing=False)
         data = Dataset.from_list(rows)
         trainer = trl.DPOTrainer(load(), load(), args=args, train_dataset=data, processing_class=processor)
-        return {"rows": rows, "losses": losses(trainer)}
+        result = {"rows": rows, "losses": losses(trainer)}
+        return {**result, "margin": trainer.evaluate(trainer.train_dataset)["eval_rewards/margins"]}
 
 
 def classification(rows):
