@@ -3,8 +3,13 @@ import { join } from 'node:path';
 import { createScope, withScope } from '../scope.ts';
 import { type ParquetDatasetOptions, parquetDataset } from './parquet-dataset.ts';
 
-/** The second row lacks `area`, `label` and `note`, and the second of its `readings`. */
-type Row = { id: number; area: number; label: number; readings: number[]; note: string | null };
+/** The second row has only `id`, the first of its `readings`, and `place.y`. */
+type Row = Record<'id' | 'area' | 'label' | 'price' | 'half', number> & {
+  readings: number[];
+  note: string | null;
+  sold: boolean;
+  place: { x: number; y: number };
+};
 const file = join(import.meta.dirname, '../testing/fixtures/nulls.parquet');
 
 async function secondOf(
@@ -39,14 +44,30 @@ describe('missing numbers in parquetDataset', () => {
     );
   });
 
+  const uses: Record<string, (row: Row) => number> = {
+    sold: ({ sold }) => Number(sold),
+    price: ({ price }) => price,
+    half: ({ half }) => half,
+    place: ({ place }) => place.x,
+    'area or price': ({ area, price }) => area * price,
+  };
+  for (const [column, use] of Object.entries(uses))
+    it(`are refused in ${column}`, async () => {
+      await assert.rejects(
+        secondOf((row) => [use(row)]),
+        new RegExp(`column ${column} has a missing value`),
+      );
+    });
+
   it('pass once either line of the advice is followed', async () => {
     assert.deepEqual(await secondOf(({ area }) => [area], { missing: 'zero' }), [0]);
-    assert.deepEqual(await secondOf(({ area }) => [area ?? 50]), [50]);
+    assert.deepEqual(await secondOf(({ area, sold }) => [area ?? 50, Number(sold ?? true)]), [50, 1]);
     assert.deepEqual(await secondOf(({ area }) => [area, Number(area === null)]), [0, 1]);
   });
 
   it('do not matter in text, or in columns that map does not use', async () => {
     assert.deepEqual(await secondOf(({ id, note }) => [id, note ? 1 : 0]), [1, 0]);
+    assert.deepEqual(await secondOf(({ place }) => [place.y]), [2]);
     assert.deepEqual(await secondOf((row) => [{ ...row }.id]), [1]);
   });
 });

@@ -4,19 +4,28 @@ import type { MapFunction } from './sharded-dataset.ts';
 
 type Row = Readonly<Record<string, unknown>>;
 
-/** The columns that hold numbers, or lists of numbers. */
+/** The columns that hold numbers or booleans, or lists or structs of them. */
 export function numericColumnsOf({ children }: SchemaTree): string[] {
-  const isNumeric = ({ element, children: [only, ...others] }: SchemaTree): boolean => {
-    if (only === undefined) return /^(INT32|INT64|FLOAT|DOUBLE)$/.test(element.type ?? '');
-    return others.length === 0 && isNumeric(only);
+  const isNumeric = ({ element, children: fields }: SchemaTree): boolean => {
+    if (fields.length > 0) return fields.every(isNumeric);
+    const types = [element.type, element.converted_type, element.logical_type?.type];
+    return types.some((type) => /^(BOOLEAN|INT32|INT64|FLOAT16|FLOAT|DOUBLE|DECIMAL)$/.test(type ?? ''));
   };
   return children.filter(isNumeric).map(({ element }) => element.name);
 }
 
-const hasNull = (value: unknown): boolean => value === null || (Array.isArray(value) && value.some(hasNull));
+const isStruct = (value: unknown): value is Row => value?.constructor === Object;
 
-const filled = (value: unknown, filler: number): unknown =>
-  Array.isArray(value) ? value.map((each) => filled(each, filler)) : (value ?? filler);
+function hasNull(value: unknown): boolean {
+  if (Array.isArray(value)) return value.some(hasNull);
+  return isStruct(value) ? Object.values(value).some(hasNull) : value === null;
+}
+
+function filled(value: unknown, filler: number): unknown {
+  if (Array.isArray(value)) return value.map((each) => filled(each, filler));
+  if (!isStruct(value)) return value ?? filler;
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, filled(field, filler)]));
+}
 
 /**
  * Wraps `map`, so that it throws for a row in which it takes a missing number for 0. JavaScript does that in arithmetic
@@ -40,13 +49,17 @@ export function refusingNullAsZero(map: MapFunction<Row>, numericColumns: readon
     if (readGaps.length === 0) return first;
     // `map` may refill one buffer, so each result is copied before the next call.
     const sample = structuredClone(first);
-    const isSameWith = async (column: string, filler: number) => {
-      const other = await sampleOf({ ...row, [column]: filled(row[column], filler) }).catch(() => undefined);
+    const isSameWith = async (columns: readonly string[], filler: number) => {
+      const cells = Object.fromEntries(columns.map((column) => [column, filled(row[column], filler)]));
+      const other = await sampleOf({ ...row, ...cells }).catch(() => undefined);
       return isDeepStrictEqual(structuredClone(other), sample);
     };
-    for (const column of readGaps) {
-      if (!(await isSameWith(column, 0)) || (await isSameWith(column, 1))) continue;
-      const problem = `column ${column} has a missing value, which map turns into 0`;
+    const suspects = readGaps.map((column) => [column]);
+    // A product of two missing numbers stays 0 unless both are filled.
+    if (readGaps.length > 1) suspects.push(readGaps);
+    for (const columns of suspects) {
+      if (!(await isSameWith(columns, 0)) || (await isSameWith(columns, 1))) continue;
+      const problem = `column ${columns.join(' or ')} has a missing value, which map turns into 0`;
       throw new Error(
         `${problem}; if that is meant, pass missing: 'zero' to parquetDataset, or else handle null in map`,
       );
