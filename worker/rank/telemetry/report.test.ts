@@ -50,6 +50,13 @@ describe('the comparison of schedules in the final report', () => {
     );
   });
 
+  it("does not count the trial's times as a bucket", () => {
+    const inputs = { buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' } as const;
+    const agreed = { ...run.agreed!, plan: planAllReduce({ ...inputs, hasTrial: true }) };
+    const { communication } = finalReport({ ...run, agreed }, { seconds: 1 });
+    assert.deepEqual(communication.bucketsByCollective, { 'one-shot': 1 });
+  });
+
   it('drops the recorded steps of the order that the trial has rejected', () => {
     const record = (of: Run, step: number) => withRecorded(of, { step, intervals: [], buckets: [] });
     const { timeline } = record(withTrial(record(run, 10), { order: 'FIFO' }), 54);

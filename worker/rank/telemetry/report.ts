@@ -419,7 +419,8 @@ export function memoryOf({ built, measuredPeakBytes, deviceMemory }: Run): Worke
 
 export function finalReport(run: Run, end: { seconds: number; host?: FinalReport['memory']['host'] }): FinalReport {
   if (run.outcome !== undefined) return run.outcome.final;
-  const buckets = run.agreed?.plan.buckets ?? [];
+  const plan = run.agreed?.plan;
+  const buckets = plan?.buckets.filter(({ id }) => id !== plan.trialBucket) ?? [];
   const bucketsByCollective: Record<string, number> = {};
   for (const { collective } of buckets) bucketsByCollective[collective] = (bucketsByCollective[collective] ?? 0) + 1;
   const bytesByCollective: Record<string, number> = {};
