@@ -1,7 +1,7 @@
 """The transformers side of `npm run bench -- lora-quality`.
 
 lora_quality.py MODEL data              writes train.jsonl and test.jsonl from the source of Python's standard library
-lora_quality.py MODEL loss [ADAPTER]    prints the loss on test.jsonl of the published model in float32, with the adapter
+lora_quality.py MODEL loss [ADAPTER]    prints the published model's loss on test.jsonl in float32, with the adapter
 """
 
 import json

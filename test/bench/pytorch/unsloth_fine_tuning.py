@@ -1,6 +1,7 @@
 """The Unsloth side of `npm run bench -- fine-tuning`. Only this process imports Unsloth, which patches transformers."""
 
 import argparse
+import functools
 import importlib.util
 import json
 import multiprocessing
@@ -91,7 +92,7 @@ def measure_variants(options, model):
 
         return variant | {"attention": select_attention_backend(True)} | measure(step, options, device, "unsloth")
 
-    attempts = [attempt(variant, lambda: measure_variant(variant)) for variant in options.variants]
+    attempts = [attempt(variant, functools.partial(measure_variant, variant)) for variant in options.variants]
     results = [result for result in attempts if result]
     if not results:
         sys.exit("every variant of Unsloth failed; see the errors above")
@@ -110,7 +111,8 @@ def main():
     with SCRATCH:
         # Unsloth must be imported before transformers, so another process creates the model.
         folder = f"{SCRATCH.name}/model"
-        saver = multiprocessing.get_context("fork").Process(target=save_random_model, args=(options.case["config"], folder))
+        context = multiprocessing.get_context("fork")
+        saver = context.Process(target=save_random_model, args=(options.case["config"], folder))
         saver.start()
         saver.join()
         if saver.exitcode != 0:

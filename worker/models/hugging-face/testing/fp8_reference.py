@@ -61,10 +61,10 @@ def loss_and_gradients():
     ids = (1 + torch.arange(3 * 9) * 1009 % 31).reshape(3, 9)
     loss = torch.nn.functional.cross_entropy(model(ids[:, :-1]).logits.flatten(0, 1), ids[:, 1:].flatten())
     loss.backward()
-    gradients = {
-        name.removeprefix("base_model.model.").replace(".default", ""): [float(f"{x:.6g}") for x in weight.grad.T.flatten()]
-        for name, weight in trained.items()
-    }
+    gradients = {}
+    for name, weight in trained.items():
+        key = name.removeprefix("base_model.model.").replace(".default", "")
+        gradients[key] = [float(f"{value:.6g}") for value in weight.grad.T.flatten()]
     return {"loss": loss.item(), "gradients": gradients}
 
 
