@@ -20,7 +20,7 @@ describe('csvRecords', () => {
         const expected = written.map(({ row, quotesAll, ending }) => {
           const firstLine = text.split(/\r\n|\r|\n/).length;
           const spelled = (cell: string) =>
-            quotesAll || /[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell;
+            quotesAll || /^"|[,\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell;
           text += row.map(spelled).join(',') + ending;
           return { row, firstLine };
         });
@@ -36,7 +36,6 @@ describe('csvRecords', () => {
   });
 
   it('finds no cells in a record with a misplaced quote', () => {
-    for (const record of ['a"b",c', '"a"b,c', 'a, "b"', '"a', 'a,"b""'])
-      assert.equal(cellsOf(record), undefined, record);
+    for (const record of ['"a"b,c', '"a', 'a,"b""']) assert.equal(cellsOf(record), undefined, record);
   });
 });

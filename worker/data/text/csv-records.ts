@@ -1,6 +1,6 @@
 /*
- * Splits CSV as in RFC 4180, with any mix of line endings. The fast parsers on npm accept only one kind of line ending
- * per file, and the one that accepts all kinds takes over ten times as long as pandas.
+ * Splits CSV as in RFC 4180, with any mix of line endings. As in pandas, a quote within an unquoted cell is text.
+ * Papa Parse accepts only one kind of line ending per file, and csv-parse takes over ten times as long as pandas.
  */
 
 export interface CsvRecord {
@@ -18,6 +18,8 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
   const marks = /["\r\n]/g;
   let unfinished = '';
   let isQuoted = false;
+  /** Whether the latest quote closed a cell. Another quote right after it then makes both an escaped quote. */
+  let hasClosed = false;
   let line = 1;
   let previousEnding = '';
   const finish = (text: string): CsvRecord => {
@@ -33,8 +35,15 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
     while (marks.test(text)) {
       const at = marks.lastIndex - 1;
       const mark = text[at]!;
-      if (mark === '"') isQuoted = !isQuoted;
-      if (isQuoted || mark === '"') continue;
+      if (mark === '"') {
+        const previous = at === start ? unfinished.at(-1) : text[at - 1];
+        const opens: boolean =
+          !isQuoted && (previous === undefined || previous === ',' || (previous === '"' && hasClosed));
+        hasClosed = isQuoted;
+        isQuoted = opens;
+        continue;
+      }
+      if (isQuoted) continue;
       const record = unfinished + text.slice(start, at);
       if (record !== '') records.push(finish(record));
       else if (previousEnding !== '\r' || mark !== '\n') line += 1;
@@ -50,18 +59,15 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
 }
 
 /**
- * Splits a record into cells. Returns undefined if a quote is misplaced or not closed.
+ * Splits a record into cells. Returns undefined if a quoted cell does not end with its closing quote.
  * @param isIgnored marks the cells that are returned empty. Most of the time goes into making strings.
  */
 export function cellsOf(record: string, isIgnored: readonly boolean[] = []): string[] | undefined {
   const cells: string[] = [];
-  let quote = record.indexOf('"');
   for (let start = 0; start <= record.length; ) {
-    const isQuoted = quote === start;
+    const isQuoted = record[start] === '"';
     const end = isQuoted ? afterClosingQuote(record, start) : endOfPlainCell(record, start);
     if (end === undefined || (end < record.length && record[end] !== ',')) return undefined;
-    if (isQuoted) quote = record.indexOf('"', end);
-    else if (quote >= 0 && quote < end) return undefined;
     if (isIgnored[cells.length] === true) cells.push('');
     else cells.push(isQuoted ? record.slice(start + 1, end - 1).replaceAll('""', '"') : record.slice(start, end));
     start = end + 1;

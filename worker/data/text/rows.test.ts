@@ -115,7 +115,7 @@ describe('the rows of a damaged text file', () => {
   it('are refused with the place to repair, if they cannot be told apart', async () => {
     const good = 'x,y\n'.repeat(1000);
     for (const [name, contents, error] of [
-      ['a.csv', `a,b\n${good}5" nail,y\n${good}`, /a\.csv \(line 1002\): a quote is misplaced.*cannot be skipped/],
+      ['a.csv', `a,b\n${good}"5" nail",y\n${good}`, /a\.csv \(line 1002\): a quote is misplaced.*cannot be skipped/],
       ['a.csv', `a,b\n${good}\n"x,y\n${good}`, /\(line 1003\): a quote/],
       ['a.csv', 'a,b\n"x,y\nx,y",y,y\n', /\(line 2\): the row has 3 cells.*cannot be skipped/],
       ['a.json', '[\n{"a": 1},\n{"a": "5" nail"},\n{"a": 1}\n]', /\(line 3\).*cannot be skipped/],
@@ -132,6 +132,14 @@ describe('the rows of an odd file', () => {
   it('are read from .ndjson, and with an extension in any case', async () => {
     for (const name of ['a.ndjson', 'a.JSONL']) assert.deepEqual((await read(name, '{"a":1}\n')).values, [{ a: 1 }]);
     assert.deepEqual((await read('a.CSV.GZ', gzipSync('a\nb'))).values, [{ a: 'b' }]);
+  });
+
+  it('take a quote within an unquoted cell for text, as pandas does', async () => {
+    const { values } = await read('a.csv', 'a,b\n5" nail,x\nDwayne "Rock" J,"y"\n');
+    assert.deepEqual(values, [
+      { a: '5" nail', b: 'x' },
+      { a: 'Dwayne "Rock" J', b: 'y' },
+    ]);
   });
 
   it('leave out the lines of a CSV file that have only spaces and commas', async () => {

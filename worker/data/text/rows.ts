@@ -210,6 +210,8 @@ const decodeCell = (cell: string) => {
   return bytes.toString();
 };
 
+const hasLoneQuote = (record: string) => record.split('"').length % 2 === 0;
+
 async function* csvRows(file: string, chunks: Chunks, options: RowOptions): AsyncGenerator<Row> {
   const { columns, ignoresOtherCells = false, skip } = options;
   let isIgnored: boolean[] = [];
@@ -245,8 +247,9 @@ async function* csvRows(file: string, chunks: Chunks, options: RowOptions): Asyn
       return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
-      const mayBeSeveralRows = lineBreaks > 0 && raw.length !== header?.length;
-      if (header === undefined || mayBeSeveralRows) throw unskippable(file, position, error);
+      // A lost opening quote splits one row into several, of which the last has the closing quote.
+      const mayNotBeOneRow = raw.length !== header?.length && (lineBreaks > 0 || hasLoneQuote(text));
+      if (header === undefined || mayNotBeOneRow) throw unskippable(file, position, error);
       skip(new SampleError(file, position, error));
       return undefined;
     }
