@@ -137,6 +137,20 @@ describe('round trips of heads, compared with transformers, PEFT and TRL @long',
     });
   }
 
+  it('has the same after a job has resumed with fewer ranks', async () => {
+    const task = rewardTasks['rewards of texts'];
+    const job = { ...(await prepare('qwen3', task, 'classifier')), ...patience };
+    const rig = new WorkerRig();
+    try {
+      await complete(rig, { ...job, worldSize: 2, steps: 1 });
+      const { reports } = await complete(rig, { ...job, worldSize: 1, attempt: 2 });
+      assert.ok(reports[0]!.resumedFrom);
+      assertClose(reports[0]!.validation!.metrics, { loss: (await trainPeer(task)).finalLoss });
+    } finally {
+      await rig.close();
+    }
+  });
+
   it('starts a reward model from the adapter of a language model, whatever that did to the output head', async () => {
     const task = rewardTasks['rewards of chats'];
     const request = await prepare('llama', task, 'languageModel');

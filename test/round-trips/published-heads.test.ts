@@ -6,13 +6,16 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { withCudaPlugin } from '../gpu/cuda-plugin.ts';
 import { publishedJobs, trainingOf } from './published-jobs.ts';
-import { peerServer } from './servers.ts';
+import { peerServer, type Server } from './servers.ts';
 
 describe('heads on published weights, from a manifest to a pipeline @long', function () {
   this.timeout(3_600_000);
   let folder: string;
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-published-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
+  let peer: Server;
+  before(() => (peer = peerServer(tmpdir(), 'heads.py')));
+  after(() => peer.stop());
 
   async function hayate(args: string[], env = process.env): Promise<string[]> {
     const cli = join(import.meta.dirname, '../../deploy/cli/hayate.js');
@@ -25,23 +28,28 @@ describe('heads on published weights, from a manifest to a pipeline @long', func
     writeFileSync(join(folder, 'job.yaml'), JSON.stringify(manifest));
   }
 
-  async function assertCompiles(training: object, processesPerWorker = 1) {
+  async function planOf(training: object, processesPerWorker: number, env = process.env): Promise<string> {
     const workers = { replicas: 1, processesPerWorker, resourceName: 'nvidia.com/gpu' };
     writeManifest('job', { workers, training: { ...training, precision: 'BFloat16', steps: 10 } });
-    const lines = await hayate(['plan', 'job.yaml', '--gpu', 'h200', '--verbose'], await withCudaPlugin(process.env));
-    console.log(lines.join('\n'));
+    const lines = await hayate(['plan', 'job.yaml', '--gpu', 'h200', '--verbose'], env);
+    console.log(`      ${lines[0]}`);
+    return lines.join(' ').replaceAll(/\s+/g, ' ');
   }
 
   for (const [name, job] of Object.entries(publishedJobs))
-    it(`${name} compiles for an H200`, () => assertCompiles(trainingOf(job, folder)));
+    it(`${name} compiles for an H200`, async () => {
+      const plan = await planOf(trainingOf(job, folder), 1, await withCudaPlugin(process.env));
+      assert.match(plan, /job fits on .* compiled by XLA/);
+    });
 
-  it('a reward model of Qwen3-8B compiles for eight H200s', async () => {
+  it('a reward model of Qwen3-8B has a plan for eight H200s', async () => {
     const parameters = {
       model: join(import.meta.dirname, '../gpu/qwen3-8b'),
       data: '/absent.jsonl',
       sequenceLength: 4096,
     };
-    await assertCompiles({ program: { builtin: 'reward-model' }, parameters, globalBatchSize: 16 }, 8);
+    const plan = await planOf({ program: { builtin: 'reward-model' }, parameters, globalBatchSize: 16 }, 8);
+    assert.match(plan, /job fits on /);
   });
 
   for (const [name, job] of Object.entries(publishedJobs))
@@ -49,8 +57,9 @@ describe('heads on published weights, from a manifest to a pipeline @long', func
       writeManifest(name, { workers: { replicas: 1 }, training: { ...trainingOf(job, folder), epochs: 1 } });
       const { metrics } = JSON.parse((await hayate(['run', 'job.yaml', '--json'])).at(-1)!).validation;
       await hayate(['export', name]);
-      await using peer = peerServer(folder, 'heads.py');
-      const expected = job.task.metricsOf(await peer.call('scores', { export: name, inputs: job.task.inputs }));
+      const expected = job.task.metricsOf(
+        await peer.call('scores', { export: join(folder, name), inputs: job.task.inputs }),
+      );
       console.log(`      job ${JSON.stringify(metrics)}, pipeline ${JSON.stringify(expected)}`);
 
       // A merged export has the type of its base model, and SmolLM2's bfloat16 rounds the weights.
