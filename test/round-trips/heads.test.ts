@@ -143,8 +143,8 @@ describe('round trips of heads, compared with transformers, PEFT and TRL @long',
     const rig = new WorkerRig();
     try {
       await complete(rig, { ...job, worldSize: 2, steps: 1 });
-      const { reports } = await complete(rig, { ...job, worldSize: 1, attempt: 2 });
-      assert.ok(reports[0]!.resumedFrom);
+      const { reports, workers } = await complete(rig, { ...job, worldSize: 1, attempt: 2 });
+      assert.match(workers[0]!.output, /resum/i);
       assertClose(reports[0]!.validation!.metrics, { loss: (await trainPeer(task)).finalLoss });
     } finally {
       await rig.close();
