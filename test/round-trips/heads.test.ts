@@ -116,6 +116,8 @@ describe('round trips of heads, compared with transformers, PEFT and TRL @long',
           ...patience,
           ...variants[number % variants.length],
           worldSize: 3,
+          // Each rank needs a sample. A batch with every sample twice has the same mean.
+          globalBatchSize: job.globalBatchSize * Math.ceil(3 / job.globalBatchSize),
         });
         const { metrics } = reports[0]!.validation!;
         assertClose(metrics, { loss: (await trainPeer(task)).finalLoss });
