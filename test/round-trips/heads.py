@@ -28,7 +28,10 @@ def encoder(family):
     t = transformers
     letters = string.ascii_lowercase
     sizes = {"hidden_size": 8, "intermediate_size": 12, "num_hidden_layers": 2, "num_attention_heads": 2}
-    ids = lambda tokens: {token: at for at, token in enumerate(tokens)}
+
+    def ids(tokens):
+        return {token: at for at, token in enumerate(tokens)}
+
     pieces = ids(["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", *letters, *(f"##{each}" for each in letters)])
     specials = ["<s>", "<pad>", "</s>", "<unk>", "<mask>"]
     roberta = sizes | {"max_position_embeddings": 34, "type_vocab_size": 1}
@@ -36,7 +39,10 @@ def encoder(family):
         "bert": (t.BertConfig(**sizes), t.BertTokenizer(pieces)),
         "distilbert": (t.DistilBertConfig(dim=8, hidden_dim=12, n_layers=2, n_heads=2), t.DistilBertTokenizer(pieces)),
         "roberta": (t.RobertaConfig(**roberta), t.RobertaTokenizer(ids([*specials, *letters, "Ġ"]), [])),
-        "xlm-roberta": (t.XLMRobertaConfig(**roberta), t.XLMRobertaTokenizer([(each, -1.0) for each in [*specials, *letters, "▁"]])),
+        "xlm-roberta": (
+            t.XLMRobertaConfig(**roberta),
+            t.XLMRobertaTokenizer([(each, -1.0) for each in [*specials, *letters, "▁"]]),
+        ),
     }.get(family)
 
 
@@ -61,7 +67,9 @@ def write_base(folder, family, head, length, labels=None):
     tiny_configs()
     transformers.set_seed(0)
     is_image = family in ("vit", "resnet")
-    config, tokenizer = (copy.deepcopy(tiny_configs()[family]), None) if is_image else encoder(family) or decoder(family)
+    config, tokenizer = (
+        (copy.deepcopy(tiny_configs()[family]), None) if is_image else encoder(family) or decoder(family)
+    )
     text = config.get_text_config()
     for name, value in text.to_dict().items():
         if "drop" in name and isinstance(value, float):
@@ -125,12 +133,22 @@ def train(folder, problem_type, targets, center=None):
         model.config.get_text_config().pad_token_id = tokenizer.pad_token_id
         model.config.get_text_config().use_cache = False
         model.config.problem_type = problem_type
-        as_label = lambda target: target if problem_type.startswith("single") else torch.tensor(target).float().tolist()
-        encode = lambda row: tokenizer(row["text"], row.get("second"), truncation=True)
+
+        def as_label(target):
+            return target if problem_type.startswith("single") else torch.tensor(target).float().tolist()
+
+        def encode(row):
+            return tokenizer(row["text"], row.get("second"), truncation=True)
+
         data = [dict(encode(row), labels=as_label(target)) for row, target in zip(rows, targets)]
-        args = transformers.TrainingArguments(f"{folder}/trainer", **batch, **OPTIMIZER, **QUIET, label_names=["labels"])
+        args = transformers.TrainingArguments(
+            f"{folder}/trainer", **batch, **OPTIMIZER, **QUIET, label_names=["labels"]
+        )
         trainer = transformers.Trainer(model, args, train_dataset=data, eval_dataset=data, processing_class=tokenizer)
-    evaluate = lambda: trainer.evaluate(ignore_keys=["cache", "past_key_values"])["eval_loss"]
+
+    def evaluate():
+        return trainer.evaluate(ignore_keys=["cache", "past_key_values"])["eval_loss"]
+
     before = evaluate()
     trainer.train()
     torch.save(model.state_dict(), f"{folder}/trained.pt")
@@ -139,9 +157,14 @@ def train(folder, problem_type, targets, center=None):
 
 def update_error(folder, export):
     """The largest difference between the weights of the export and the peer, as a share of the largest update."""
-    initial, actual = (load(transformers.AutoModelForSequenceClassification, each).state_dict() for each in (f"{folder}/base", export))
+    initial, actual = (
+        load(transformers.AutoModelForSequenceClassification, each).state_dict() for each in (f"{folder}/base", export)
+    )
     expected = torch.load(f"{folder}/trained.pt")
-    distance = lambda weights: max((weights[key] - expected[key]).abs().max().item() for key in expected)
+
+    def distance(weights):
+        return max((weights[key] - expected[key]).abs().max().item() for key in expected)
+
     return distance(actual) / distance(initial)
 
 
@@ -153,7 +176,10 @@ def scores(export, inputs, base=None):
     is_chat = isinstance(inputs[0], list)
     texts = [tokenizer.apply_chat_template(each, tokenize=False) for each in inputs] if is_chat else inputs
     results = classify(texts, batch_size=4, truncation=True, add_special_tokens=not is_chat)
-    return [[each["score"] for each in sorted(row, key=lambda each: model.config.label2id[each["label"]])] for row in results]
+    return [
+        [each["score"] for each in sorted(row, key=lambda each: model.config.label2id[each["label"]])]
+        for row in results
+    ]
 
 
 @torch.no_grad()

@@ -50,7 +50,9 @@ def turn(role):
 
 write_rows("texts.jsonl", lambda at: {"text": sentence(100), "label": at % 3})
 write_rows("chats.jsonl", lambda _: {"messages": [turn("user"), turn("assistant")]})
-write_rows("pairs.jsonl", lambda _: {"prompt": sentence(30), "chosen": " " + sentence(30), "rejected": " " + sentence(30)})
+write_rows(
+    "pairs.jsonl", lambda _: {"prompt": sentence(30), "chosen": " " + sentence(30), "rejected": " " + sentence(30)}
+)
 
 bpe = tokenizers.ByteLevelBPETokenizer()
 bpe.train_from_iterator(words, vocab_size=4000, special_tokens=["<pad>", "<end>"], show_progress=False)

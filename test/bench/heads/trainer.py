@@ -25,20 +25,33 @@ config = transformers.AutoConfig.from_pretrained(job["model"], num_labels=job["o
 config.problem_type = None if is_reward else job["problemType"]
 # Hayate's built-in programs have no dropout of attention weights by default, so the peer is spared it too.
 config.attention_dropout = config.attention_probs_dropout_prob = 0.0
-model = transformers.AutoModelForSequenceClassification.from_pretrained(job["model"], config=config, dtype=torch.float32)
+model = transformers.AutoModelForSequenceClassification.from_pretrained(
+    job["model"], config=config, dtype=torch.float32
+)
 if job["hasLora"]:
     model = peft.get_peft_model(model, peft.LoraConfig(task_type="SEQ_CLS"))
 
 settings = {"max_steps": job["steps"], "per_device_train_batch_size": round(job["rowsPerStep"]), "use_cpu": True}
-settings |= {"bf16": False, "gradient_checkpointing": False, "report_to": "none", "save_strategy": "no", "disable_tqdm": True}
+settings |= {
+    "bf16": False,
+    "gradient_checkpointing": False,
+    "report_to": "none",
+    "save_strategy": "no",
+    "disable_tqdm": True,
+}
 common = {"processing_class": tokenizer, "callbacks": [Clock()]}
 if is_reward:
     args = trl.RewardConfig("trainer", **settings, pad_to_multiple_of=None)
     trainer = trl.RewardTrainer(model, args, train_dataset=datasets.Dataset.from_list(job["rows"]), **common)
 else:
-    as_label = lambda target: target if job["problemType"].startswith("single") else torch.tensor(target).float().tolist()
+
+    def as_label(target):
+        return target if job["problemType"].startswith("single") else torch.tensor(target).float().tolist()
+
     rows = zip(job["rows"], job["targets"])
     data = [dict(tokenizer(row["text"], row.get("second")), labels=as_label(target)) for row, target in rows]
-    trainer = transformers.Trainer(model, transformers.TrainingArguments("trainer", **settings), train_dataset=data, **common)
+    trainer = transformers.Trainer(
+        model, transformers.TrainingArguments("trainer", **settings), train_dataset=data, **common
+    )
 trainer.train()
 print(json.dumps(seconds))
