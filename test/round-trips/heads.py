@@ -16,7 +16,10 @@ import transformers
 import trl
 from inputs import add_noise, auto_class, base_tokenizer, tiny_configs
 
-TEMPLATE = "{% for m in messages %}<{{ m.role[0] }}:{{ m.content }}<eos> {% endfor %}{% if add_generation_prompt %}<a:{% endif %}"
+TEMPLATE = (
+    "{% for m in messages %}<{{ m.role[0] }}:{{ m.content }}<eos> {% endfor %}"
+    "{% if add_generation_prompt %}<a:{% endif %}"
+)
 # With such an epsilon, AdamW's update is nearly proportional to the gradient, so equal weights mean equal gradients.
 OPTIMIZER = {"learning_rate": 0.1, "adam_epsilon": 1.0, "max_grad_norm": 0, "lr_scheduler_type": "constant"}
 QUIET = {"use_cpu": True, "bf16": False, "report_to": "none", "save_strategy": "no", "disable_tqdm": True}
@@ -140,7 +143,7 @@ def train(folder, problem_type, targets, center=None):
         def encode(row):
             return tokenizer(row["text"], row.get("second"), truncation=True)
 
-        data = [dict(encode(row), labels=as_label(target)) for row, target in zip(rows, targets)]
+        data = [dict(encode(row), labels=as_label(target)) for row, target in zip(rows, targets, strict=True)]
         args = transformers.TrainingArguments(
             f"{folder}/trainer", **batch, **OPTIMIZER, **QUIET, label_names=["labels"]
         )

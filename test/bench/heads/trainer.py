@@ -48,7 +48,7 @@ else:
     def as_label(target):
         return target if job["problemType"].startswith("single") else torch.tensor(target).float().tolist()
 
-    rows = zip(job["rows"], job["targets"])
+    rows = zip(job["rows"], job["targets"], strict=True)
     data = [dict(tokenizer(row["text"], row.get("second")), labels=as_label(target)) for row, target in rows]
     trainer = transformers.Trainer(
         model, transformers.TrainingArguments("trainer", **settings), train_dataset=data, **common
