@@ -276,6 +276,23 @@ describe('classifiers and reward models', function () {
       await assert.rejects(classify(write([{ text: ['a', 'b'], label: [0, 1] }]), { maxSkippedSamples: 9 }), tags);
     });
 
+    it('refuses several labels that are joined in a text, unless the text names a class', async () => {
+      const parameters = { problemType: several };
+      for (const joined of ['a,b', 'a; b', 'a|b', 'a b', '[a, b]', "('a', 'b')"])
+        await assert.rejects(classify(withLabels('a', 'b', joined), parameters), /joined.*as a list.*set classes/);
+      const classes = ['a', 'a,b'];
+      assert.deepEqual((await classify(withLabels(...classes), { ...parameters, classes })).classes, classes);
+      for (const labels of [
+        ['a', 'a b'],
+        [['a'], ['a,b']],
+        ['a', "['a', 'a,b']"],
+      ])
+        assert.equal((await classify(withLabels(...labels), parameters)).classes!.length, 2);
+    });
+
+    it('says what to do with a column for each label', () =>
+      assert.rejects(classify(withLabels(0, 1), { labelColumn: ['a', 'b'] }), /join such columns into one of lists/));
+
     it('takes more distinct scores than classes, and tells two files apart by them', async () => {
       const scores = (offset: number) => Array.from({ length: 10_100 }, (_, at) => at + offset);
       for (const offset of [0.5, 0.25])
@@ -407,6 +424,11 @@ describe('classifiers and reward models', function () {
       assert.deepEqual(await inputsOf({ chosen: 'qa', rejected: 'qb' }), texts);
       assert.ok(await inputsOf({ chosen: 'a', rejected: 'b' }));
       await assert.rejects(inputsOf({ question: 'q', chosen: 'a', rejected: 'b' }), /"question".*instruction: NAME/);
+      const path = write([{ id: 'x', chosen: 'a', rejected: 'b' }]);
+      const openWith = (data: object) => open('reward-model', { model: modelWith('llama3'), data });
+      await assert.rejects(openWith({ path }), /columns: { prompt: false }/);
+      const { samples } = await openWith({ path, columns: { prompt: false } });
+      assert.deepEqual(samples[0]!.x, await inputsOf({ chosen: 'a', rejected: 'b' }));
     });
   });
 

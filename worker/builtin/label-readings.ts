@@ -65,11 +65,23 @@ function readValues(request: ReadingRequest, labels: readonly string[]): Problem
     const advice = `if all are classes, set problemType: ${singleLabel}; if all are scores, set problemType: regression`;
     throw refusal(request, `has fractions, and also the class ${textOf(name)}`, advice);
   }
-  if (problemType === multiLabel) return { problemType, reading: 'set' };
+  if (problemType === multiLabel) {
+    if (!hasNames) refuseJoinedLabels(request, values);
+    return { problemType, reading: 'set' };
+  }
   // A new head would discard what a regressor or a cross-encoder has learned.
   if (baseOutput === 'regression' && areNumbers) return { problemType: 'regression', reading: 'score' };
   if (baseOutput === 'logit' && areProbabilities) return { problemType: multiLabel, reading: 'score' };
   return { problemType: singleLabel, reading: 'class' };
+}
+
+/** Without this refusal, `tax,law` would be a class of its own, beside `tax`, `law` and `law,tax`. */
+function refuseJoinedLabels(request: ReadingRequest, labels: readonly string[]): void {
+  const joinsWords = (label: string) => label.includes(' ') && label.split(' ').every((word) => request.rows.has(word));
+  const joined = labels.find((label) => /[,;|]/.test(label) || joinsWords(label));
+  if (joined === undefined) return;
+  const advice = `write each row's labels as a list, such as ["a", "b"]; if this text is one class, set classes`;
+  throw refusal(request, `has ${textOf(joined)}, which looks like several labels joined in a text`, advice);
 }
 
 const isFlag = (item: string) => /^(0|1|true|false)$/i.test(item);

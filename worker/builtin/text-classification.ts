@@ -28,7 +28,9 @@ import { classesOfLabels, withItemsOfLists } from './text-classes.ts';
 const schema = textParameters.extend({
   textColumn: z.string('must name one column; the second text of a pair is textPairColumn').default('text'),
   textPairColumn: z.union([z.string().min(1), z.literal(false)], "must be a column's name, or false").optional(),
-  labelColumn: z.string().default('label'),
+  labelColumn: z
+    .string('must name one column; if each label has a column, join such columns into one of lists')
+    .default('label'),
   classes: classesParameter,
   problemType: z.enum(problemTypes).optional(),
   listFormat: z.enum(listFormats).optional(),

@@ -77,7 +77,8 @@ function adviceOnColumns(options: RowFormat): string {
       return set('text: NAME');
     case 'preference': {
       const chat = set('instruction: NAME, chosen: NAME, rejected: NAME');
-      return `for a chat, ${chat}; for plain text or a list of messages, write prompt in place of instruction`;
+      const advice = `for a chat, ${chat}; for plain text or a list of messages, write prompt in place of instruction`;
+      return options.scoresPairs ? `${advice}; for whole texts without a prompt, ${set('prompt: false')}` : advice;
     }
     case 'classification': {
       const advice = 'set textColumn to the column of the texts, and labelColumn to the column of the labels';
