@@ -66,6 +66,17 @@ describe('validateTrainingJob', () => {
     assert.match(problem?.message ?? '', /is "My claim"; it must be a string .* that matches \^\[a-z0-9\]/);
   });
 
+  it('gives an example of a quantity before its pattern', () => {
+    const spec = {
+      workers: { replicas: 1 },
+      training: { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 },
+      memory: { budget: '24GB', headroom: 0 },
+    };
+    const [budget, headroom] = problemsOf({ ...(validSamples[0]?.manifest as object), spec });
+    assert.match(budget?.message ?? '', /is "24GB"; it must be a string .*, such as 24Gi, that/);
+    assert.match(headroom?.message ?? '', /is 0; it must be a string .*, such as 8Gi, that/);
+  });
+
   it('reports all problems at once, including cross-field ones', () => {
     const spec = {
       workers: { replicas: 3, replica: 4 },

@@ -152,6 +152,16 @@ function homeInTemplate(name: string): string | undefined {
   return name === 'labels' || name === 'annotations' ? "the template's metadata" : undefined;
 }
 
+/** Adds the example from the field's description, if it has a valid one, because a pattern is hard to read. */
+function allowedString({ description = '', minLength = 0, maxLength, pattern }: StructuralSchema): string {
+  const kind = minLength > 0 ? 'a non-empty string' : 'a string';
+  const sized = maxLength === undefined ? kind : `${kind} of at most ${maxLength} characters`;
+  if (pattern === undefined) return sized;
+  const example = /such as (\d[^\s,]*\w)/.exec(description)?.[1];
+  const hasExample = example !== undefined && new RegExp(pattern, 'u').test(example);
+  return hasExample ? `${sized}, such as ${example}, that matches ${pattern}` : `${sized} that matches ${pattern}`;
+}
+
 /** Describes the allowed values. The result is inserted into an error message after "it must be". */
 function allowed(node: StructuralSchema | undefined): string {
   if (node === undefined) return 'something else';
@@ -165,7 +175,7 @@ function allowed(node: StructuralSchema | undefined): string {
       return 'true or false';
     case 'string':
       if (node.format === 'date-time') return 'a time such as 2026-01-31T12:00:00Z';
-      return `a ${(node.minLength ?? 0) > 0 ? 'non-empty ' : ''}string${node.maxLength === undefined ? '' : ` of at most ${node.maxLength} characters`}${node.pattern === undefined ? '' : ` that matches ${node.pattern}`}`;
+      return allowedString(node);
     case 'array':
       return `a list${range(node.minItems, node.maxItems)}${node.minItems === undefined && node.maxItems === undefined ? '' : ' items'}`;
     case 'object': {
