@@ -158,6 +158,7 @@ function allowedString({ description = '', minLength = 0, maxLength, pattern }: 
   const sized = maxLength === undefined ? kind : `${kind} of at most ${maxLength} characters`;
   if (pattern === undefined) return sized;
   const example = /such as (\d[^\s,]*\w)/.exec(description)?.[1];
+  // recheck-ignore: the pattern and the example both come from the schema, and never from a tenant.
   const hasExample = example !== undefined && new RegExp(pattern, 'u').test(example);
   return hasExample ? `${sized}, such as ${example}, that matches ${pattern}` : `${sized} that matches ${pattern}`;
 }

@@ -290,6 +290,15 @@ describe('classifiers and reward models', function () {
         assert.equal((await classify(withLabels(...labels), parameters)).classes!.length, 2);
     });
 
+    it('asks whether a text that joins other labels is one class', async () => {
+      for (const joined of ['a,b', 'b | a', '[a, b]', "('a', 'b')"]) {
+        const data = withLabels('a', 'b', joined);
+        await assert.rejects(classify(data), /parts are labels too.*as a list.*single_label_classification/);
+        assert.equal((await classify(data, { problemType: 'single_label_classification' })).classes!.length, 3);
+      }
+      assert.equal((await classify(withLabels('food', 'food, drink', 'a,b'))).classes!.length, 3);
+    });
+
     it('says what to do with a column for each label', () =>
       assert.rejects(classify(withLabels(0, 1), { labelColumn: ['a', 'b'] }), /join such columns into one of lists/));
 

@@ -72,7 +72,20 @@ function readValues(request: ReadingRequest, labels: readonly string[]): Problem
   // A new head would discard what a regressor or a cross-encoder has learned.
   if (baseOutput === 'regression' && areNumbers) return { problemType: 'regression', reading: 'score' };
   if (baseOutput === 'logit' && areProbabilities) return { problemType: multiLabel, reading: 'score' };
+  if (!hasNames && !areNumbers) refuseCombinedClasses(request, values);
   return { problemType: singleLabel, reading: 'class' };
+}
+
+/** Beside the labels `tax` and `law`, the label `tax,law` may be both, or a class of its own. */
+function refuseCombinedClasses(request: ReadingRequest, labels: readonly string[]): void {
+  const combinesLabels = (label: string) => {
+    const parts = label.replaceAll(/[[\]()'"]/g, '').split(/[,;|]/);
+    return parts.length > 1 && parts.every((part) => request.rows.has(part.trim()));
+  };
+  const combined = labels.find(combinesLabels);
+  if (combined === undefined) return;
+  const advice = `for several labels, write each row's as a list, such as ["a", "b"]; for one class, set problemType: ${singleLabel}`;
+  throw refusal(request, `has ${textOf(combined)}, whose parts are labels too`, advice);
 }
 
 /** Without this refusal, `tax,law` would be a class of its own, beside `tax`, `law` and `law,tax`. */

@@ -89,7 +89,9 @@ function splitAtBoundary(sorted: Float64Array, size: number, noun: 'row' | 'imag
     const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${rule}`;
     const isOneGroup = sorted[0] === sorted[total - 1];
     const smallerSplit = isOneGroup ? 'set validationSplit to 0' : 'lower validationSplit';
-    throw new ProgramError('badData', `${problem}; add data, ${smallerSplit}, or set validationData`);
+    const mayBeScores = noun === 'row' && sorted[0] === 1;
+    const regression = mayBeScores ? 'if the labels are scores, set problemType: regression; otherwise ' : '';
+    throw new ProgramError('badData', `${problem}; ${regression}add data, ${smallerSplit}, or set validationData`);
   }
   const split = { lowestTrainedHash: sorted[count]!, validatedHashes: sorted.subarray(0, count) };
   const all = `${formatInteger(total)} ${noun}s`;

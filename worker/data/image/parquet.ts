@@ -173,8 +173,9 @@ async function writeTable(
 
 function labelOf({ file, position, value }: Row, column: string): string | undefined {
   const label = unboxed((value as Record<string, unknown>)[column]) ?? '';
-  const isClass = typeof label === 'string' || typeof label === 'boolean' || Number.isInteger(label);
-  if (isClass) return normalizedLabel(`${label as string}`) || undefined;
+  const isWhole = typeof label === 'number' && Number.isInteger(label);
+  if (isWhole || typeof label === 'string' || typeof label === 'boolean')
+    return normalizedLabel(String(label)) || undefined;
   if (Number.isNaN(label)) return undefined;
   const problem = `column ${column} of ${file} has ${textOf(label)} in ${position}, but an image has one class`;
   throw new ProgramError('badData', `${problem}; set labelColumn to a column of names or whole numbers`);
