@@ -368,7 +368,7 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   randomWeights?: readonly string[];
   /** What training minimizes. The penalties of the layers' regularizers are added to this loss. */
   loss: Loss<Y, Prediction>;
-  /** @internal Replaces `loss` and `validation.metrics` in a built-in program whose data decides the model's task. */
+  /** @internal Replaces `loss` and the metrics, if the data decides the task of a built-in program. Default: none. */
   objectiveOf?: (modelConfig: Readonly<Record<string, unknown>>) => { loss: Loss; metrics: Metrics };
   /** One optimizer for all trainable weights. Must be synchronous. */
   optimizer: (parameters: P) => OptimizerOptions;

@@ -129,7 +129,9 @@ HayateJobRestartingFrequently: |-
   **Mitigation.** This depends on the class of the failures:
 
   - `killed`, `outOfMemory`: raise the container's memory limit, or lower `memory.budget` or the batch size.
-    If the reason is `Crashed`, report the stack trace in the message as a bug; `c++filt` decodes its names.
+    If a GPU that ran out of memory has room beside the pool, raise
+    `memory.headroom`. If the reason is `Crashed`, report the stack trace in the
+    message as a bug; `c++filt` decodes its names.
   - `deviceFailed`, or always the same node: cordon the node and have it checked. This job keeps its new pods off the
     node, but other jobs may still be scheduled there.
   - `unknown`, `podFailed`: read the failure's `reason`, `container` and `logTail`.

@@ -48,7 +48,10 @@ export interface BuildOptions {
   labels?: readonly string[];
   /** The `problem_type` of an exported classifier, for a program with its own loss. Default: that of the loss. */
   problemType?: ProblemType;
-  /** `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. */
+  /**
+   * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. Default: a
+   * classifier if `labels` is set, and otherwise the head of the model.
+   */
   head?: 'none';
   /**
    * Freezes the model, except for a classification head, and adds LoRA adapters. If the pretrained model is a PEFT

@@ -5,6 +5,7 @@ import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
 /* These layers recognize padding by its token id. They count in int32, because bfloat16 is exact only up to 256. */
 
 export interface PaddedTokensOptions extends LayerOptions {
+  /** The id of the tokens that are padding. */
   padTokenId: number;
 }
 
@@ -22,7 +23,7 @@ export class UnpaddedPositions extends ConfiguredLayer<PaddedTokensOptions> {
 }
 
 export interface LastTokenPoolingOptions extends PaddedTokensOptions {
-  /** Set if the sequences are packed. The layer then has the position ids as its third input. */
+  /** Set if the sequences are packed, and the position ids are the third input. Default: one text per sample. */
   maxDocuments?: number | undefined;
 }
 

@@ -6,6 +6,7 @@ import type { Module, Modules } from './modules.ts';
 
 /** A model without its head, and the heads that its family has in transformers. Only one of the heads is created. */
 export interface Backbone {
+  /** The inputs of the model. */
   inputs: SymbolicTensor | SymbolicTensor[];
   /** The `last_hidden_state` of transformers' `AutoModel`. */
   hiddenStates: SymbolicTensor;
