@@ -24,7 +24,7 @@ const minSaving = 0.005;
  * For example, the first increase may allocate a gradient accumulator, so that only the second increase saves memory.
  */
 const lookahead = 2;
-/** The minimum number of forward segments, if activations are recomputed or weights are all-gathered twice. */
+/** The minimum number of forward segments, if activations are recomputed, or weights gathered or transposed again. */
 const minRecomputedSegments = 4;
 /** A recomputation level may be fractional. The search tries levels in increments of 1 / `stepsPerLevel`. */
 const stepsPerLevel = 8;
@@ -134,7 +134,9 @@ export class StrategySearch {
   }
 
   #withCuts(strategy: Strategy): Strategy {
-    if (strategy.recomputation === 0 && strategy.regathered === 0) return strategy;
+    // A copy that is made in every pass lives as long as its segment, so in a single segment it would save nothing.
+    const dropsCopies = strategy.transposedCopies < this.#space.transposedCopies[0]!;
+    if (strategy.recomputation === 0 && strategy.regathered === 0 && !dropsCopies) return strategy;
     if (strategy.forwardSegments >= minRecomputedSegments) return strategy;
     const enough = this.#space.forwardSegments.find((count) => count >= minRecomputedSegments) ?? 1;
     return { ...strategy, forwardSegments: Math.max(strategy.forwardSegments, enough) };
