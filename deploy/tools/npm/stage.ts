@@ -28,6 +28,8 @@ const copiedVerbatim = [
   'deploy/examples/hugging-face/commands.jsonl',
   'deploy/examples/hugging-face/preferences.jsonl',
   'deploy/examples/hugging-face/smollm2.yaml',
+  'deploy/examples/hugging-face/tickets.jsonl',
+  'deploy/examples/hugging-face/tickets.yaml',
   'deploy/checkpoint-volume.yaml',
   'worker/engine/xla/addon',
 ];

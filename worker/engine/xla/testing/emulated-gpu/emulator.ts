@@ -37,7 +37,7 @@ const variables = {
   executionMs: 'EMULATED_GPU_EXECUTION_MS',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */
   ledger: 'EMULATED_GPU_LEDGER',
-  /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. */
+  /** The speed of each rank's link. It does not apply if all ranks of a communicator have the same NCCL_HOSTID. */
   bytesPerSecond: 'EMULATED_NCCL_BYTES_PER_SECOND',
   /** The longest time of a collective on that link. By default 100. */
   maxTransferMs: 'EMULATED_NCCL_MAX_TRANSFER_MS',
