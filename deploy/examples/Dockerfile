@@ -1,2 +1,2 @@
-FROM registry.example.com/ml/hayate-worker:0.7.0
+FROM registry.example.com/ml/hayate-worker:0.8.0
 COPY custom-program.ts .
