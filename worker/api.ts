@@ -1,5 +1,8 @@
 // Entry point of the `hayate` package: the API of training programs. Nothing inside the worker imports it.
 /// <reference types="node" preserve="true" />
+
+export { type TextDatasetOptions, textDataset } from './data/corpus/text-dataset.ts';
+export { type TokenDatasetOptions, tokenDataset } from './data/corpus/token-dataset.ts';
 export { type CsvOptions, csvDataset } from './data/csv/csv-dataset.ts';
 export { type ImageFolderOptions, imageFolder } from './data/image/folder.ts';
 export { decodeImage } from './data/image/pipeline.ts';
@@ -8,9 +11,7 @@ export { randomSplit } from './data/random-split.ts';
 export { SampleError } from './data/sample-error.ts';
 export { type ParquetDatasetOptions, parquetDataset } from './data/shards/parquet-dataset.ts';
 export { type WebDatasetOptions, webDataset } from './data/shards/web-dataset.ts';
-export { type TextDatasetOptions, textDataset } from './data/text/text-dataset.ts';
-export { type TokenDatasetOptions, tokenDataset } from './data/text/token-dataset.ts';
-export { loadTokenizer } from './data/text/tokenizer.ts';
+export { loadTokenizer } from './data/tokenizer/tokenizer.ts';
 export { type LoadedModel, loadModel } from './models/files/load-model.ts';
 export {
   type Architecture,

@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { fromPretrained, textDataset } from 'hayate';
-import { encodingVersion } from '../../worker/data/text/corpus.ts';
+import { encodingVersion } from '../../worker/data/corpus/corpus.ts';
 
 /** The digest of each `encodingVersion`. It describes what checkpoints were trained on, so never edit an entry. */
 const digests: Record<number, string> = {
@@ -29,7 +29,7 @@ describe('The tokens of ordinary chats', () => {
   };
 
   it('change only together with encodingVersion', async () => {
-    const referenceFile = new URL('../../worker/data/text/testing/trl-reference.jsonl', import.meta.url);
+    const referenceFile = new URL('../../worker/data/chat/testing/trl-reference.jsonl', import.meta.url);
     const { templates, tokenizers } = JSON.parse(readFileSync(referenceFile, 'utf8'));
     const data = write('chats.jsonl', chats.map((messages) => JSON.stringify({ messages })).join('\n'));
     const hash = createHash('sha256');

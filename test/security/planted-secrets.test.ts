@@ -170,7 +170,7 @@ describe('planted secrets @e2e', function () {
     it('requests follow NO_PROXY and HTTP_PROXY, and errors name the setting', async () => {
       const [plain, secure] = [server.url(''), `${await network.secure(server.url(''))}/`];
       const from = (file: string) => JSON.stringify(import.meta.resolve(`../../worker/${file}`));
-      const script = `const { openFile } = await import(${from('data/shards/files.ts')});
+      const script = `const { openFile } = await import(${from('data/files/files.ts')});
         const { applyNetworkSettings } = await import(${from('io/network.ts')});
         const base = process.env.AWS_ENDPOINT_URL;
         for (const file of [base + 'data.bin', 's3://bucket/data.bin'])

@@ -1,19 +1,19 @@
 import { z } from 'zod';
-import { addSummary, dataScope } from '../data/scope.ts';
-import { openFiles } from '../data/shards/files.ts';
-import { Cells } from '../data/text/cells.ts';
-import { ChatTemplate } from '../data/text/chat-template.ts';
+import { ChatTemplate } from '../data/chat/chat-template.ts';
+import type { Chat } from '../data/chat/messages.ts';
+import { Cells } from '../data/corpus/cells.ts';
 import {
-  type Chat,
   columnsOf,
   type Document,
   detectFormat,
   exampleOf,
   type TextFormat,
   textFormats,
-} from '../data/text/documents.ts';
-import { readRows, textExtensions } from '../data/text/rows.ts';
-import { dependsOnRowLength, packedSamples, paddedSamples } from '../data/text/samples.ts';
+} from '../data/corpus/documents.ts';
+import { dependsOnRowLength, packedSamples, paddedSamples } from '../data/corpus/samples.ts';
+import { openFiles } from '../data/files/files.ts';
+import { readRows, textExtensions } from '../data/files/rows.ts';
+import { addSummary, dataScope } from '../data/scope.ts';
 import type { Tf } from '../engine/tf.ts';
 import { quoted } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';

@@ -1,6 +1,6 @@
-import { classNamed, normalizedLabel } from '../data/class-names.ts';
-import { isNumber } from '../data/text/classified-rows.ts';
-import type { Corpus } from '../data/text/corpus.ts';
+import { isNumber } from '../data/corpus/classified-rows.ts';
+import type { Corpus } from '../data/corpus/corpus.ts';
+import { classNamed, normalizedLabel } from '../data/labels/class-names.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { Labels } from './text.ts';
 

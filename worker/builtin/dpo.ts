@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { pairedSamples } from '../data/text/samples.ts';
-import { ignoreIndex } from '../data/text/sequence.ts';
+import { pairedSamples } from '../data/corpus/samples.ts';
+import { ignoreIndex } from '../data/corpus/sequence.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import { crossEntropies } from '../graph/loss/cross-entropy.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';

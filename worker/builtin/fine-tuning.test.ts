@@ -3,8 +3,8 @@ import { cpSync, mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, write
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
+import type { PackedDataset } from '../data/corpus/sequence.ts';
 import { imageFolder } from '../data/image/folder.ts';
-import type { PackedDataset } from '../data/text/sequence.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { addSmolLm3, fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';

@@ -1,7 +1,7 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
-import { groupedByCase } from '../data/class-names.ts';
 import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
+import { groupedByCase } from '../data/labels/class-names.ts';
 import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
 import { quantizations } from '../engine/quantized-matrix.ts';
 import { ProgramError } from '../errors/program-error.ts';

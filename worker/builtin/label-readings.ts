@@ -1,4 +1,4 @@
-import { anyScore, isClass, isList, isNumber, itemsOf, tokenLabelsError } from '../data/text/classified-rows.ts';
+import { anyScore, isClass, isList, isNumber, itemsOf, tokenLabelsError } from '../data/corpus/classified-rows.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { ProblemType } from '../program/pretrained.ts';
 

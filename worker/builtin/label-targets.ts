@@ -1,6 +1,6 @@
+import { anyScore, isClass, isList, isNumber, itemsOf } from '../data/corpus/classified-rows.ts';
+import type { Targets } from '../data/corpus/scored-samples.ts';
 import { describeClasses } from '../data/dataset-info.ts';
-import { anyScore, isClass, isList, isNumber, itemsOf } from '../data/text/classified-rows.ts';
-import type { Targets } from '../data/text/scored-samples.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { type LabelRequest, mapLabels } from './class-labels.ts';
 import type { Problem } from './label-readings.ts';

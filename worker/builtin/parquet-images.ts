@@ -1,14 +1,14 @@
 import { statSync } from 'node:fs';
-import { distinctNames } from '../data/class-names.ts';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
+import { type FileRole, isRemote, openFiles } from '../data/files/files.ts';
 import { deepGrayWarning, loadImage } from '../data/image/folder.ts';
 import { hasOnlyParquet } from '../data/image/listing.ts';
 import { fieldOf, findImageColumns, type ImageTable, placeOf, readImage, unpackImages } from '../data/image/parquet.ts';
 import { applyTransforms } from '../data/image/pipeline.ts';
+import { distinctNames } from '../data/labels/class-names.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
-import { type FileRole, isRemote, openFiles } from '../data/shards/files.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatCount } from '../format.ts';
 import type { IndexedDataset } from '../program/define.ts';

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
+import { withToolTemplate } from '../data/chat/chat-template.ts';
+import { textDataset } from '../data/corpus/text-dataset.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { fixture as dataFixture } from '../data/testing/shards.ts';
-import { withToolTemplate } from '../data/text/chat-template.ts';
-import { textDataset } from '../data/text/text-dataset.ts';
 import { openEngine } from '../engine/open.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../models/export/write-model.ts';
@@ -19,7 +19,7 @@ import { parseParameters } from '../program/parameters.ts';
 
 const read = (path: string) => readFileSync(join(import.meta.dirname, path), 'utf8');
 /** A byte-level tokenizer with the special tokens `<s>`, `</s>`, `<|im_start|>` and `<|im_end|>`. */
-const { tokenizer: tokenizerJson } = JSON.parse(read('../data/text/testing/trl-reference.jsonl')).tokenizers.byte_level;
+const { tokenizer: tokenizerJson } = JSON.parse(read('../data/chat/testing/trl-reference.jsonl')).tokenizers.byte_level;
 
 const templateEndingWith = (end: string) =>
   `{% for m in messages %}{{ m.role }}:{{ m.content }}${end}{% endfor %}{{ 'assistant:' if add_generation_prompt }}`;

@@ -1,6 +1,6 @@
 import type { ResumedDefaults } from '../checkpoint/resumed-defaults.ts';
-import { distinctNames } from '../data/class-names.ts';
-import { askRank0 } from '../io/hub/rank0.ts';
+import { distinctNames } from '../data/labels/class-names.ts';
+import { askRank0 } from '../io/rank0.ts';
 
 /** The result is empty for a job that has no checkpoint, and outside of a job. */
 export async function resumedDefaults(): Promise<ResumedDefaults> {

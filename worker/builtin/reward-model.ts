@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { rankedSamples } from '../data/text/scored-samples.ts';
+import { rankedSamples } from '../data/corpus/scored-samples.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';

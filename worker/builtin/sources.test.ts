@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { cpSync, mkdirSync } from 'node:fs';
 import * as fc from 'fast-check';
+import type { PackedDataset } from '../data/corpus/sequence.ts';
 import { startRegistering, stopRegistering, takeInputs } from '../data/opened-inputs.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { fixture as dataFixture } from '../data/testing/shards.ts';
-import type { PackedDataset } from '../data/text/sequence.ts';
 import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';

@@ -1,5 +1,5 @@
-import { classNamed, distinctNames, isSameName, normalizedLabel } from '../data/class-names.ts';
-import { isNumber, itemsOf } from '../data/text/classified-rows.ts';
+import { isNumber, itemsOf } from '../data/corpus/classified-rows.ts';
+import { classNamed, distinctNames, isSameName, normalizedLabel } from '../data/labels/class-names.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatPercent } from '../format.ts';
 import { areIndices, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';

@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { normalizedLabel } from '../data/class-names.ts';
-import { itemsOf } from '../data/text/classified-rows.ts';
-import { classifiedSamples } from '../data/text/scored-samples.ts';
-import { sourceOf } from '../data/text/tokenizer.ts';
+import { itemsOf } from '../data/corpus/classified-rows.ts';
+import { classifiedSamples } from '../data/corpus/scored-samples.ts';
+import { normalizedLabel } from '../data/labels/class-names.ts';
+import { sourceOf } from '../data/tokenizer/tokenizer.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import type { Json } from '../models/hugging-face/config.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';

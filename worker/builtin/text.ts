@@ -1,7 +1,22 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { distinctNames } from '../data/class-names.ts';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
+import { isClass } from '../data/corpus/classified-rows.ts';
+import { type Corpus, usesChatTemplate } from '../data/corpus/corpus.ts';
+import type { RowFormat, TextFormat } from '../data/corpus/documents.ts';
+import {
+  countPacked,
+  hasPairs,
+  packedShape,
+  rowLengthsOf,
+  type SampleOptions,
+  type SampleShape,
+} from '../data/corpus/samples.ts';
+import { groupedHashes } from '../data/corpus/split-hashes.ts';
+import { openCorpus } from '../data/corpus/text-dataset.ts';
+import { type FileRole, openFiles } from '../data/files/files.ts';
+import { textExtensions } from '../data/files/rows.ts';
+import { distinctNames } from '../data/labels/class-names.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
 import {
@@ -12,21 +27,6 @@ import {
   type TrainingText,
   withScope,
 } from '../data/scope.ts';
-import { type FileRole, openFiles } from '../data/shards/files.ts';
-import { isClass } from '../data/text/classified-rows.ts';
-import { type Corpus, usesChatTemplate } from '../data/text/corpus.ts';
-import type { RowFormat, TextFormat } from '../data/text/documents.ts';
-import { textExtensions } from '../data/text/rows.ts';
-import {
-  countPacked,
-  hasPairs,
-  packedShape,
-  rowLengthsOf,
-  type SampleOptions,
-  type SampleShape,
-} from '../data/text/samples.ts';
-import { groupedHashes } from '../data/text/split-hashes.ts';
-import { openCorpus } from '../data/text/text-dataset.ts';
 import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { formatCount } from '../format.ts';

@@ -1,8 +1,8 @@
+import { ignoreIndex } from '../data/corpus/sequence.ts';
+import { tokenDataset } from '../data/corpus/token-dataset.ts';
+import { listOfFiles, openFiles } from '../data/files/files.ts';
 import { nameOf } from '../data/opened-inputs.ts';
 import { addSummary } from '../data/scope.ts';
-import { listOfFiles, openFiles } from '../data/shards/files.ts';
-import { ignoreIndex } from '../data/text/sequence.ts';
-import { tokenDataset } from '../data/text/token-dataset.ts';
 import { generator } from '../engine/random.ts';
 import type { IndexedDataset } from '../program/define.ts';
 

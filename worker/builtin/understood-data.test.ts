@@ -7,7 +7,7 @@ import { imageFolder } from '../data/image/folder.ts';
 import { libvips } from '../data/image/libraries.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
-import { sourceOf } from '../data/text/tokenizer.ts';
+import { sourceOf } from '../data/tokenizer/tokenizer.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { unavailableReason } from '../inspect/check-inputs.ts';

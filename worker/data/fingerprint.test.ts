@@ -11,11 +11,11 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import type { TrainingProgram } from '../program/define.ts';
+import { tokenDataset } from './corpus/token-dataset.ts';
 import { imageFolder } from './image/folder.ts';
 import { startRegistering, stopRegistering } from './opened-inputs.ts';
 import { ProgramData } from './program-data.ts';
 import { randomSplit } from './random-split.ts';
-import { tokenDataset } from './text/token-dataset.ts';
 
 type Data = TrainingProgram['data'];
 

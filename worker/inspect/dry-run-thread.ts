@@ -1,6 +1,6 @@
 import { isAbsolute } from 'node:path';
 import { parentPort, workerData } from 'node:worker_threads';
-import { answerOwnQuestions } from '../io/hub/rank0.ts';
+import { answerOwnQuestions } from '../io/rank0.ts';
 import { describeFolder } from '../models/hugging-face/folder-description.ts';
 import { allowMissingWeights } from '../models/hugging-face/from-pretrained.ts';
 import type { DryRun } from './local-job.ts';

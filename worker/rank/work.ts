@@ -7,7 +7,7 @@ import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
-import type { Rank0Questions } from '../io/hub/rank0.ts';
+import type { Rank0Questions } from '../io/rank0.ts';
 import type { Stop } from '../membership/generated/control.ts';
 import { parseListRequest } from '../models/hugging-face/weight-files.ts';
 import { closeStopGate } from '../step/stop-gate.ts';

@@ -1,4 +1,4 @@
-import { chooseMaxDocuments, planPacking } from '../../../worker/data/text/packing.ts';
+import { chooseMaxDocuments, planPacking } from '../../../worker/data/corpus/packing.ts';
 import type { Quantization } from '../../../worker/engine/quantized-matrix.ts';
 import { generator } from '../../../worker/engine/random.ts';
 

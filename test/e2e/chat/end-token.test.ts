@@ -6,7 +6,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
-import { withToolTemplate } from '../../../worker/data/text/chat-template.ts';
+import { withToolTemplate } from '../../../worker/data/chat/chat-template.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { validateJob } from '../../../worker/inspect/validate.ts';
 import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';

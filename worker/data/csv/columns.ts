@@ -1,6 +1,6 @@
+import type { DataFile } from '../files/files.ts';
+import { type Row, readRows } from '../files/rows.ts';
 import { SampleError } from '../sample-error.ts';
-import type { DataFile } from '../shards/files.ts';
-import { type Row, readRows } from '../text/rows.ts';
 import { type Cells, requiredNumberIn, textIn } from './encoding.ts';
 
 export interface WantedColumn {

@@ -3,10 +3,10 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
-import { classNamed, distinctNames, groupedByCase, normalizedLabel } from '../class-names.ts';
+import { type DataFile, type DataFiles, openFiles } from '../files/files.ts';
+import { classNamed, distinctNames, groupedByCase, normalizedLabel } from '../labels/class-names.ts';
 import { SampleError } from '../sample-error.ts';
 import { sharedAcrossThreads } from '../scope.ts';
-import { type DataFile, type DataFiles, openFiles } from '../shards/files.ts';
 import { type ReadColumn, readColumns, type WantedColumn } from './columns.ts';
 import {
   type CategoricalColumn,

@@ -1,6 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../errors/program-error.ts';
-import { isSameName, normalizedLabel } from '../class-names.ts';
+import { isSameName, normalizedLabel } from '../labels/class-names.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
 export interface NumericColumn {

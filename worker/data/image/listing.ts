@@ -1,7 +1,7 @@
 import { type Dirent, readdirSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { confine } from '../../io/local-files.ts';
-import { classNamed } from '../class-names.ts';
+import { classNamed } from '../labels/class-names.ts';
 
 /** The files of an image folder, packed into shared memory so that all loader threads use one copy. */
 export interface Listing {

@@ -6,15 +6,15 @@ import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { confine, OutsideFolderError, readConfined } from '../../io/local-files.ts';
-import { normalizedLabel } from '../class-names.ts';
 import { splitHashOf } from '../content-split.ts';
+import { throttledProgress } from '../corpus/tokenize-files.ts';
+import { cachedFolder, tokenCacheDirectory } from '../files/cache.ts';
+import { type DataFile, isRemote, mapFiles, versionOf } from '../files/files.ts';
+import { unboxed } from '../files/python-values.ts';
+import { type Row, readRows } from '../files/rows.ts';
+import { normalizedLabel } from '../labels/class-names.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';
-import { type DataFile, isRemote, mapFiles, versionOf } from '../shards/files.ts';
-import { unboxed } from '../text/python-values.ts';
-import { type Row, readRows } from '../text/rows.ts';
-import { cachedFolder, tokenCacheDirectory } from '../text/token-cache.ts';
-import { throttledProgress } from '../text/tokenize-files.ts';
 import { maxImageFileBytes } from './folder.ts';
 
 export interface ImageColumns {
@@ -33,7 +33,7 @@ export async function findImageColumns(
   given: Record<'imageColumn' | 'labelColumn', string | undefined>,
 ): Promise<ImageColumns> {
   const [{ readFooter }, { parquetSchema }] = await Promise.all([
-    import('../shards/row-groups.ts'),
+    import('../files/row-groups.ts'),
     import('hyparquet'),
   ]);
   const footers = await mapFiles(files, (file) => readFooter(file));

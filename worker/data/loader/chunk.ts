@@ -1,11 +1,11 @@
 import type { IndexedDataset } from '../../program/define.ts';
 import { type FeedSpec, feedsOf } from '../batch.ts';
+import type { RawSample } from '../files/block-reader.ts';
 import { readerOf } from '../item-reader.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, specsForBatchSize } from '../rows.ts';
 import type { SkippedSample } from '../sample-error.ts';
 import { type DataPart, loadSample } from '../samples.ts';
-import type { RawSample } from '../shards/block-reader.ts';
 import { ShardedDataset } from '../shards/sharded-dataset.ts';
 
 /** The loader's unit of work: consecutive samples of one batch. Loading a chunk gives the same result on any thread. */

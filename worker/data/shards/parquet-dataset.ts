@@ -1,8 +1,8 @@
 import type { IndexedDataset } from '../../program/define.ts';
+import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from '../files/files.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from './files.ts';
 import { numericColumnsOf, refusingNullAsZero } from './parquet-nulls.ts';
 import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 
@@ -35,7 +35,7 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   checkMap('parquetDataset', options);
   rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'missing', 'headers']);
   const files = await openFiles(dataFiles, /\.parquet$/i, options);
-  const { readFooter, rowGroups } = await import('./row-groups.ts');
+  const { readFooter, rowGroups } = await import('../files/row-groups.ts');
   const skipFile = (error: unknown): undefined => {
     if (!(error instanceof SampleError)) throw error;
     dataScope().skip(error);

@@ -1,14 +1,14 @@
 import { generator } from '../../engine/random.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Batch, IndexedDataset } from '../../program/define.ts';
+import { type Block, BlockReader, type RawSample } from '../files/block-reader.ts';
+import { listOfFiles } from '../files/files.ts';
+import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from '../files/order.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import type { BatchIndices, SampleSource } from '../samples.ts';
 import { addSummary } from '../scope.ts';
 import type { DataShard } from '../source.ts';
-import { type Block, BlockReader, type RawSample } from './block-reader.ts';
-import { listOfFiles } from './files.ts';
-import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
 /**
  * Converts a stored sample to a batch of size 1. If this function throws, the sample counts as corrupt. `random` is the

@@ -4,8 +4,8 @@ import { z } from 'zod';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
+import { type DataFile, type FileOptions, isRemote, mapFiles, openFile, optionsFor } from '../files/files.ts';
 import { dataScope } from '../scope.ts';
-import { type DataFile, type FileOptions, isRemote, mapFiles, openFile, optionsFor } from './files.ts';
 import { recordBytes, tarSamples } from './tar.ts';
 
 const count = z.int().nonnegative();

@@ -1,5 +1,5 @@
 import { pipeline } from 'node:stream/promises';
-import type { DataFile } from './files.ts';
+import type { DataFile } from '../files/files.ts';
 
 /** A WebDataset sample: consecutive tar entries with the same base name, such as `a/001.jpg` and `a/001.cls`. */
 export interface TarSample {

@@ -1,11 +1,11 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import type { IndexedDataset } from '../../program/define.ts';
+import type { Block, LoadedBlock } from '../files/block-reader.ts';
+import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles, readRange } from '../files/files.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import type { Block, LoadedBlock } from './block-reader.ts';
-import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles, readRange } from './files.ts';
 import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 import { type TarSample, tarSamples } from './tar.ts';
 import type { ShardIndex } from './tar-index.ts';

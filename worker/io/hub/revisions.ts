@@ -1,4 +1,4 @@
-import { askRank0, type Rank0Questions } from './rank0.ts';
+import { askRank0, type Rank0Questions } from '../rank0.ts';
 
 /*
  * Pins each Hugging Face Hub revision, such as `main`, to one commit for the whole job. Without pinning, ranks could

@@ -4,8 +4,8 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
-import { sourceOf } from '../../data/text/tokenizer.ts';
-import type { TokenizerJson } from '../../data/text/tokenizer-config.ts';
+import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
+import type { TokenizerJson } from '../../data/tokenizer/tokenizer-config.ts';
 import { openEngine } from '../../engine/open.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { TrainingProgram } from '../../program/define.ts';

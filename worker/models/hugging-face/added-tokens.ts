@@ -1,6 +1,6 @@
-import { ChatTemplate } from '../../data/text/chat-template.ts';
-import { sourceOf } from '../../data/text/tokenizer.ts';
-import type { TokenizerJson } from '../../data/text/tokenizer-config.ts';
+import { ChatTemplate } from '../../data/chat/chat-template.ts';
+import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
+import type { TokenizerJson } from '../../data/tokenizer/tokenizer-config.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 
 /*

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { maxUsefulDocuments } from '../../data/text/packing.ts';
+import { maxUsefulDocuments } from '../../data/corpus/packing.ts';
 import { type Quantization, quantizations } from '../../engine/quantized-matrix.ts';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
 import { optionProblems } from '../../program/options.ts';

@@ -1,5 +1,5 @@
-import { leadingMarker } from '../../data/text/chat-dialect.ts';
-import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { leadingMarker } from '../../data/chat/chat-dialect.ts';
+import { ChatTemplate } from '../../data/chat/chat-template.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 
 /**

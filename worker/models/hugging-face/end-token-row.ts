@@ -1,8 +1,8 @@
 import { hash } from 'node:crypto';
 import { z } from 'zod';
 import { HubCache } from '../../io/hub/cache.ts';
-import { askRank0 } from '../../io/hub/rank0.ts';
 import { readConfined } from '../../io/local-files.ts';
+import { askRank0 } from '../../io/rank0.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import { type ModelTensor, readTensor } from '../files/source-tensor.ts';
 import { openModelFiles } from './model-source.ts';

@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { rejectUnknownOptions } from '../../data/samples.ts';
-import { sourceOf } from '../../data/text/tokenizer.ts';
+import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';

@@ -1,5 +1,5 @@
-import { ChatTemplate } from '../../data/text/chat-template.ts';
-import { sourceOf } from '../../data/text/tokenizer.ts';
+import { ChatTemplate } from '../../data/chat/chat-template.ts';
+import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
 import { quoted } from '../../format.ts';
 import type { FrozenEndToken } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';

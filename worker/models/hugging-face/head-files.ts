@@ -1,7 +1,7 @@
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
-import { sourceOf } from '../../data/text/tokenizer.ts';
+import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
 import { sentenceTransformersFiles } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Json, type ParsedConfig, parseJson } from './config.ts';

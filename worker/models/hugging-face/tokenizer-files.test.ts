@@ -3,10 +3,10 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { safetensorsHeader } from '../../checkpoint/format.ts';
-import { ChatTemplate } from '../../data/text/chat-template.ts';
-import { readTokens } from '../../data/text/corpus.ts';
-import { labelBit } from '../../data/text/encode.ts';
-import { openCorpus } from '../../data/text/text-dataset.ts';
+import { ChatTemplate } from '../../data/chat/chat-template.ts';
+import { readTokens } from '../../data/corpus/corpus.ts';
+import { labelBit } from '../../data/corpus/encode.ts';
+import { openCorpus } from '../../data/corpus/text-dataset.ts';
 import { fromPretrained } from './from-pretrained.ts';
 
 interface Case {

@@ -1,8 +1,8 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { openFile } from '../../data/shards/files.ts';
-import { ChatTemplate, withToolTemplate } from '../../data/text/chat-template.ts';
-import { maxTokenizerValues, openTokenizer, sourceOf } from '../../data/text/tokenizer.ts';
-import { configured, type TokenizerConfig, type TokenizerJson } from '../../data/text/tokenizer-config.ts';
+import { ChatTemplate, withToolTemplate } from '../../data/chat/chat-template.ts';
+import { openFile } from '../../data/files/files.ts';
+import { maxTokenizerValues, openTokenizer, sourceOf } from '../../data/tokenizer/tokenizer.ts';
+import { configured, type TokenizerConfig, type TokenizerJson } from '../../data/tokenizer/tokenizer-config.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { quoted } from '../../format.ts';
 import { readAtMost } from '../../io/http.ts';

@@ -6,8 +6,8 @@ import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Shard } from '../../graph/saved-model.ts';
 import { HubCache } from '../../io/hub/cache.ts';
-import { askRank0 } from '../../io/hub/rank0.ts';
 import { readConfined } from '../../io/local-files.ts';
+import { askRank0 } from '../../io/rank0.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import {

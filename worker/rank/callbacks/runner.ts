@@ -1,6 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import { textOf } from '../../errors/program-error.ts';
-import { answeringQuestions, type Rank0Questions } from '../../io/hub/rank0.ts';
+import { answeringQuestions, type Rank0Questions } from '../../io/rank0.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { withLocation } from '../../program/error-location.ts';
 import type { Call, CallbackRequest, Outcome, Returned } from './messages.ts';

@@ -4,7 +4,7 @@ import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { ExecutableStore } from '../../engine/engine.ts';
 import { textOf } from '../../errors/program-error.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
-import { answeringQuestions, type Questions } from '../../io/hub/rank0.ts';
+import { answeringQuestions, type Questions } from '../../io/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';

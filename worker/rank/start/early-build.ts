@@ -1,5 +1,5 @@
 import type { IdentifiedBuild } from '../../compile/summary.ts';
-import type { TokenQuestions } from '../../io/hub/rank0.ts';
+import type { TokenQuestions } from '../../io/rank0.ts';
 import { type ComputeHandlers, ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
 import { withMemoryCache } from './executables.ts';

@@ -1,5 +1,5 @@
 import type { ExecutableStore } from '../../engine/engine.ts';
-import type { Rank0Questions } from '../../io/hub/rank0.ts';
+import type { Rank0Questions } from '../../io/rank0.ts';
 import type { Question } from '../../membership/channel.ts';
 import type { Answer } from '../../membership/coordinator.ts';
 import type { Member } from '../../membership/member.ts';

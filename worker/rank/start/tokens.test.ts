@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { entryFiles, writeManifest } from '../../data/text/token-cache.ts';
+import { entryFiles, writeManifest } from '../../data/files/cache.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';

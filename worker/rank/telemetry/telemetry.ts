@@ -30,7 +30,7 @@ import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { describeTrial, formatBytes } from '../../format.ts';
-import type { Rank0Questions } from '../../io/hub/rank0.ts';
+import type { Rank0Questions } from '../../io/rank0.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';

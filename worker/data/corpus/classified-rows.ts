@@ -1,0 +1,115 @@
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import type { ProblemType } from '../../program/pretrained.ts';
+import { unboxed } from '../files/python-values.ts';
+import { classNamed, normalizedLabel } from '../labels/class-names.ts';
+import type { Cells } from './cells.ts';
+
+/* Reads the texts and the label of a classifier's row. What the labels mean is decided later, from all rows. */
+
+export interface LabelFormat {
+  column: string;
+  /** The column of the second text, or false if there is none. Undefined if the user has not said. */
+  pairColumn?: string | false | undefined;
+  problemType?: ProblemType | undefined;
+  /** The labels that the user's classes allow. */
+  allowed: readonly string[] | undefined;
+  /** Whether the file names its classes, so that a label is a name even if it looks like a score or a list. */
+  isNamed?: boolean;
+}
+
+/** The standard name of the column with a pair's second text. */
+export const pairColumn = 'text_pair';
+/** The names that popular datasets give to that column. */
+const usualPairColumns = [pairColumn, 'hypothesis', 'sentence2', 'question2', 'text2'];
+
+/** Labels that are no classes begin with a character that no name has. */
+const marker = '\0';
+/** Stands for all labels that can only be scores, so that a corpus does not list each of them. */
+export const anyScore = `${marker}score`;
+
+export const isList = (label: string) => label.startsWith(`${marker}[`);
+/** The items of a list. Any other label is a list of itself. */
+export const itemsOf = (label: string): string[] => (isList(label) ? JSON.parse(label.slice(marker.length)) : [label]);
+export const isClass = (label: string) => !label.startsWith(marker);
+export const isNumber = (label: string) => /^[-+]?(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?$/i.test(label);
+
+export interface RowLabel {
+  /** The name of a class, a list (see {@link itemsOf}), or {@link anyScore}. */
+  label: string;
+  /** The label as a number, or NaN. */
+  score: number;
+}
+
+/** @throws ProgramError if the row has a label for each token, or seems to have a second text that is not read */
+export function classifiedRow(cells: Cells, textColumn: string, format: LabelFormat) {
+  const words = cells.peek(textColumn);
+  const tags = cells.peek(format.column);
+  if (Array.isArray(words) && Array.isArray(tags) && words.length === tags.length)
+    throw tokenLabelsError(format.column);
+  const label = labelOf(cells, format);
+  const text = cells.text(textColumn);
+  const second = format.pairColumn ?? (cells.isMapped(pairColumn) && pairColumn);
+  if (second !== false) return { text, textPair: cells.text(second), ...label };
+
+  const isDecided = format.pairColumn === false || cells.isIgnored(pairColumn);
+  const unused = cells.unused.find((name) => usualPairColumns.includes(name.toLowerCase()));
+  if (isDecided || unused === undefined) return { text, ...label };
+  const advice = `to classify both texts, set textPairColumn: ${unused}; to ignore it, set textPairColumn: false`;
+  throw new ProgramError('badData', `the column ${unused} looks like the second text of a pair; ${advice}`);
+}
+
+export function tokenLabelsError(column: string): ProgramError {
+  const problem = `column ${column} has a label for each token, but text-classification labels whole texts`;
+  return new ProgramError(
+    'badData',
+    `${problem}; Hayate has no program for token classification, so choose a column with labels of the whole text`,
+  );
+}
+
+/** Throws if the label is missing, or does not fit `format`. */
+function labelOf(cells: Cells, { column, allowed, problemType, isNamed }: LabelFormat): RowLabel {
+  const value = cells.get(column) ?? '';
+  const isSingleLabel = problemType === 'single_label_classification';
+  if (Array.isArray(value)) {
+    const items = value.map(nameOf);
+    if (items.includes('')) throw cells.error(column, 'is a list with an item that is neither a name nor a number');
+    return listOf(items);
+  }
+  const label = nameOf(value);
+  if (label === '') throw cells.error(column, problemType === 'regression' ? 'has no score' : 'has no class');
+  const score = isNumber(label) ? Number(label) : Number.NaN;
+  if (Math.abs(Math.fround(score)) === Infinity && problemType === 'regression')
+    throw cells.error(column, 'is too large');
+  const isAllowed = allowed !== undefined && classNamed(label, allowed) !== undefined;
+  const isName = isNamed || isAllowed || isSingleLabel;
+  if (!isName && listInText.test(label)) return listOf(itemsInText(label));
+  if (problemType === 'regression') {
+    if (Number.isNaN(score)) throw cells.error(column, 'is not a number');
+    return { label: anyScore, score };
+  }
+  if (allowed !== undefined && !isAllowed)
+    throw new Error(
+      `column ${column} is ${textOf(value)}, and not ${textOf(allowed)}; correct it, or add it to classes`,
+    );
+  const isFraction = Number.isFinite(Math.fround(score)) && !Number.isInteger(score);
+  return { label: isFraction && !isName ? anyScore : label, score };
+}
+
+/** Returns the empty string for a value that is missing or is no scalar. */
+function nameOf(cell: unknown): string {
+  const value = unboxed(cell) ?? '';
+  if (typeof value === 'object' || Number.isNaN(value)) return '';
+  const name = normalizedLabel(`${value as string | number}`);
+  return isClass(name) ? name : '';
+}
+
+const listOf = (items: readonly string[]): RowLabel => ({ label: marker + JSON.stringify(items), score: Number.NaN });
+
+/** Matches lists as a CSV file has them: `[0, 2]`, `[0 2]`, `['a', 'b']` or `[]`. */
+const listInText = /^\[\s*((['"\d]|-\d|true\b|false\b).*)?\]$/is;
+
+function itemsInText(list: string): string[] {
+  const matches = list.slice(1, -1).matchAll(/'([^']*)'|"([^"]*)"|[^\s,]+/g);
+  // NumPy writes the float 1 as `1.`.
+  return Array.from(matches, ([bare, single, double]) => normalizedLabel(single ?? double ?? bare.replace(/\.$/, '')));
+}
