@@ -1,5 +1,7 @@
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
+import { override } from '../engine/override.ts';
 import { packedWords } from '../engine/quantized-matrix.ts';
+import { tf } from '../engine/tf.ts';
 import { hasDefaultGates } from '../engine/tfjs/checked-layers.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
@@ -7,7 +9,7 @@ import type { TrainingProgram } from '../program/define.ts';
 import { initialWeightsSource, withNewWeights, withProblemTypeOf } from '../program/pretrained.ts';
 import { isCustom } from './custom-layers.ts';
 import type { Variable } from './graph.ts';
-import { asWeight } from './layers.ts';
+import { asWeight, isRandom } from './layers.ts';
 import { formerNames } from './named-weights.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
@@ -33,7 +35,7 @@ export function describeModel<P>(
 ): (variables: readonly Variable[]) => DescribedModel {
   using _quiet = muteTfjsWarnings();
   const originOf: OriginOf = (weight) => origins.get(asWeight(weight).val.dataId) as WeightOrigin;
-  const topology = tree.model.toJSON(undefined, false) as Record<string, unknown>;
+  const topology = topologyOf(tree);
   const layersNames = uniqueWeightNames(tree, topology);
   const weights = tree.weights.map(({ variable }, at) => ({
     name: originOf(variable).name,
@@ -62,6 +64,17 @@ export function describeModel<P>(
   };
 }
 
+/** A custom layer's `getConfig` may omit the settings that all layers have, such as the name and the input shape. */
+function topologyOf({ model, nodes }: LayerTree): Record<string, unknown> {
+  using overrides = new DisposableStack();
+  for (const { layer } of nodes) {
+    if (!isCustom(layer) || 'name' in layer.getConfig()) continue;
+    const config = { ...tf.layers.Layer.prototype.getConfig.call(layer), ...layer.getConfig() };
+    overrides.use(override(layer, { getConfig: () => config }));
+  }
+  return model.toJSON(undefined, false) as Record<string, unknown>;
+}
+
 /** Makes the layer names in `topology` unique, and returns the resulting name of each weight of the tree. */
 function uniqueWeightNames({ members }: LayerTree, topology: object): string[] {
   const layerNames = deduplicateLayerNames(topology);
@@ -82,14 +95,7 @@ function loadingRules(tree: LayerTree, originOf: OriginOf, randomWeights: readon
   const isOwnState = ({ layer, isTrainable, isFrozen }: PlacedWeight) => isCustom(layer) && !isTrainable && !isFrozen;
   const changed = tree.weights.filter((weight) => former.get(weight.variable) !== nameOf(weight) || isOwnState(weight));
   const fixed = tree.weights.filter((weight) => !originOf(weight.variable).trainable && !isOwnState(weight));
-  // A file may come from a layer without a bias, which computes the same as one whose bias stays 0.
-  const isZeroBias = ({ variable }: PlacedWeight) =>
-    variable.originalName.endsWith('/bias') &&
-    variable
-      .read()
-      .dataSync()
-      .every((value) => value === 0);
-  const needed = fixed.filter((weight) => !isZeroBias(weight)).map(nameOf);
+  const needed = fixed.filter(({ variable }) => isRandom(asWeight(variable))).map(nameOf);
   // A bidirectional layer runs copies of the layer that the program has made.
   const defaulted = tree.nodes.filter(({ layer }) => hasDefaultGates((layer as { layer?: object }).layer ?? layer));
   return {

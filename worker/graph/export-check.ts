@@ -121,7 +121,10 @@ async function rebuild(tree: LayerTree, { topology }: SavedModel): Promise<Layer
   const custom = tree.nodes.filter(({ layer }) => isCustom(layer));
   const { classNameMap } = tf.serialization.SerializationMap.getMap();
   const registered = { ...classNameMap };
-  for (const { layer } of custom) tf.serialization.SerializationMap.register(layer.constructor as never);
+  for (const { layer } of custom) {
+    const own = layer.constructor as (typeof classNameMap)[string][0];
+    classNameMap[layer.getClassName()] = [own, own.fromConfig];
+  }
   using _quiet = muteTfjsWarnings();
   // An app draws other random numbers than the job did.
   using _random = override(Math, { random: generator(0, 2) });

@@ -102,8 +102,6 @@ export interface RandomInput {
 export interface OneClassCheck {
   metric: string;
   classes: number;
-  /** Whether a row may be all zeros, because the model's mask may hide it. */
-  allowsEmptyRows: boolean;
 }
 
 /** A tensor supplied by each batch: a model input, labels or sample weights. */

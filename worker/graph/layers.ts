@@ -15,7 +15,7 @@ const alternatives: Readonly<Record<string, string>> = {
 
 /** Throws a {@link GraphError} that lists all unsupported layers of the model, with alternatives. */
 export function rejectUnsupportedLayers({ nodes }: LayerTree): void {
-  const problems = nodes.flatMap((node) => problemOf(node) ?? []);
+  const problems = nodes.flatMap((node) => problemOf(node) ?? namesakeProblem(node.layer, nodes) ?? []);
   if (problems.length > 0) throw new GraphError('unsupported', problems.join('; '));
 }
 
@@ -30,8 +30,18 @@ function problemOf({ layer, path, children }: LayerNode): string | undefined {
   const [option] = wired.find(([, value]) => [value].flat().some((each) => each instanceof tf.SymbolicTensor)) ?? [];
   if (option !== undefined)
     return `${path} gets another layer's output as its option ${option}; make that an input of a custom layer`;
-  if (isCustom(layer) && !Object.hasOwn(layer.constructor, 'className')) return missingClassName(layer);
   return undefined;
+}
+
+/** An export has only the name of each class, so an app would load the other class in place of the layer's. */
+function namesakeProblem(layer: Layer, nodes: readonly LayerNode[]): string | undefined {
+  if (!isCustom(layer) || Object.hasOwn(layer.constructor, 'className')) return undefined;
+  const name = layer.getClassName();
+  const [registered] = tf.serialization.SerializationMap.getMap().classNameMap[name] ?? [];
+  const namesakes = nodes.filter((node) => node.layer.getClassName() === name).map((node) => node.layer.constructor);
+  if (registered !== undefined && layer instanceof registered) namesakes.push(registered);
+  // A function that defines a class returns a new copy of it in each call.
+  return namesakes.some((other) => other.name !== layer.constructor.name) ? missingClassName(layer) : undefined;
 }
 
 function missingClassName({ constructor: { name } }: object): string {
@@ -84,3 +94,26 @@ export interface Weight {
 }
 
 export const asWeight = (variable: Layer['weights'][number]) => variable as unknown as Weight;
+
+const drawnValues = new WeakSet<object>();
+
+/** Whether the weight still has the random values of its initializer. See {@link noteRandomWeights}. */
+export const isRandom = ({ val }: Weight): boolean => drawnValues.has(val.dataId);
+
+/** Until the result is disposed, notes each new weight whose initializer draws random numbers or has a seed. */
+export function noteRandomWeights(): Disposable {
+  type Initializer = { getConfig?: () => { seed?: unknown } } | undefined;
+  type AddWeight = (...settings: [name: string, shape: number[], dtype: string, Initializer]) => Weight;
+  const prototype = tf.layers.Layer.prototype as unknown as { addWeight: AddWeight };
+  const { addWeight } = prototype;
+  return override(prototype, {
+    addWeight(...settings) {
+      const { random } = Math;
+      let draws = 0;
+      using _counted = override(Math, { random: () => (draws++, random()) });
+      const weight = addWeight.apply(this, settings);
+      if (draws > 0 || typeof settings[3]?.getConfig?.().seed === 'number') drawnValues.add(weight.val.dataId);
+      return weight;
+    },
+  });
+}

@@ -10,7 +10,7 @@ import { GraphError } from '../errors/graph-error.ts';
 import { textOf } from '../errors/program-error.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { type Example, resizeExample } from './example.ts';
-import { rejectUnsupportedLayers, requireClassNames } from './layers.ts';
+import { noteRandomWeights, rejectUnsupportedLayers, requireClassNames } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 
 export interface CaptureRequest<P> {
@@ -58,6 +58,7 @@ export async function buildLayers<P>({
   using _random = override(Math, { random: generator(seed) });
   using _quiet = muteTfjsWarnings();
   using _classes = requireClassNames();
+  using _weights = noteRandomWeights();
   using _names = avoidLoadedNames(tf);
   const model = await withLargeWeights(largeWeights, async () => program.model(tf, parameters));
   if (!(model instanceof tf.LayersModel)) throw notAModel(model);

@@ -36,7 +36,7 @@ export interface LoadingRules {
    * such a checkpoint lacks the weight.
    */
   formerNames: Readonly<Record<string, string>>;
-  /** The weights that `initialWeights` must have if they are frozen, because training cannot make up for them. */
+  /** The random weights that `initialWeights` must have if they are frozen, because training cannot make up for them. */
   required: readonly string[];
   /** The weights of the recurrent layers that use `hardSigmoid` only because it is the default. */
   withDefaultGates: readonly string[];

@@ -90,9 +90,11 @@ export function deduplicateLayerNames(topology: unknown, taken = new Set<string>
     const layerConfig = layer.config;
     if (layerConfig === undefined || Array.isArray(layerConfig) || isModel(layer))
       return deduplicateLayerNames(layer, taken);
-    const name = uniqueName(layerConfig.name ?? '', taken);
+    // The connections use the outer name. TensorFlow.js would wait for ever for a layer that has lost it.
+    const given = layer.name ?? layerConfig.name ?? '';
+    const name = uniqueName(given, taken);
     taken.add(name);
-    renamed.set(layerConfig.name, name);
+    renamed.set(given, name);
     layerConfig.name = name;
     if (layer.name !== undefined) layer.name = name;
     return [name];

@@ -254,11 +254,37 @@ describe('A custom layer', () => {
     assert.deepEqual(run.names.slice(2, 4), ['steps/kernel', 'steps/bias']);
   });
 
-  it('is refused without a className of its own', async () => {
+  it('needs a name that no other class has', async () => {
     class Nameless extends tf.layers.Layer {}
-    class Heir extends Scale {}
     await refusal(() => new Nameless({}), /add static className = 'Nameless'/);
-    await refusal(() => new Heir({}), /add static className = 'Heir'/);
+    class Heir extends Scale {}
+    await assert.rejects(
+      trainOwn(() => around(new Scale({}), new Heir({})), rows),
+      /add static className = 'Heir'/,
+    );
+    const Dense = tf.layers.dense({ units: 1 }).constructor as typeof Scale;
+    class OwnDense extends Dense {}
+    await refusal(() => new OwnDense({ units: 2 } as object), /add static className = 'OwnDense'/);
+    tf.serialization.registerClass(Heir);
+    assertPredictsAsValidated(await trainOwn(() => around(new Heir({})), rows), rows);
+  });
+
+  it('may omit the common settings from its config', async () => {
+    class Brief extends Scale {
+      static override className = 'Brief';
+      override getConfig() {
+        return { factor: this.factor };
+      }
+    }
+    tf.serialization.registerClass(Brief);
+    const functional = () => {
+      const input = tf.input({ shape: [4] });
+      const layers = [new Brief({ factor: 2 }), new Brief({ factor: 0.25 }), tf.layers.dense({ units: 1 })];
+      return tf.model({ inputs: input, outputs: chain(input, ...layers) });
+    };
+    const sequential = () =>
+      tf.sequential({ layers: [new Brief({ factor: 0.5, inputShape: [4] } as object), tf.layers.dense({ units: 1 })] });
+    for (const model of [functional, sequential]) assertPredictsAsValidated(await trainOwn(model, rows), rows);
   });
 
   it('survives being saved again by an app, with its inner weights', async () => {

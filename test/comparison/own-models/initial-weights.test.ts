@@ -57,13 +57,17 @@ describe('initialWeights', () => {
     assert.deepEqual([missing, missingFrozen], [['back_bone/kernel', 'back_bone/bias', 'head/kernel'], []]);
   });
 
-  it('may lack the bias of a frozen layer, if that bias is 0', async () => {
-    const layers = (biasInitializer: 'zeros' | 'ones') => () => [
-      tf.layers.dense({ name: 'backbone', units: 2, trainable: false, biasInitializer }),
+  it('may lack a frozen weight that is not random, or that the program gives', async () => {
+    const file = [tensor('head.bias', 1)];
+    const frozen = (settings: object) => () => [
+      tf.layers.dense({ name: 'base', units: 2, trainable: false, ...settings }),
     ];
-    const file = [tensor('backbone.weight', 2, 3)];
-    assert.deepEqual((await match(layers('zeros'), file)).matched, ['backbone/kernel']);
-    await assert.rejects(match(layers('ones'), file), /lacks the frozen weights backbone\/bias/);
+    const given = () => frozen({ weights: [tf.ones([3, 2]), tf.ones([2])] })();
+    for (const layers of [given, frozen({ kernelInitializer: 'ones' }), () => [tf.layers.batchNormalization()]])
+      assert.deepEqual((await match(layers, file)).matched, ['head/bias']);
+    const seeded = frozen({ kernelInitializer: tf.initializers.heNormal({ seed: 1 }) });
+    for (const layers of [seeded, frozen({ units: 2 ** 16 })])
+      await assert.rejects(match(layers, file), /lacks the frozen weights base\/kernel, which/);
   });
 
   const wrappings = {

@@ -125,6 +125,9 @@ function rejectMisaligned(what: string, shorter: BatchShape, longer: BatchShape,
   const isBatch = (size: number | string | undefined) => typeof size === 'string';
   const missing = longer.length - shorter.length;
   if (!isBatch(shorter[0]) || !isBatch(longer[0]) || isBatch(longer[missing])) return;
+  const width = shorter.at(-1);
+  // `a.expandDims(1).sub(b)` compares all pairs of two matrices of embeddings.
+  if (longer[missing] === 1 && typeof width === 'number' && width > 1 && width === longer.at(-1)) return;
   const text = (shape: BatchShape) => `[${shape.join(', ')}]`;
   const ones: number[] = Array(missing).fill(1);
   // The new axes go where the other operand has axes that this one lacks.

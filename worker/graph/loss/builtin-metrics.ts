@@ -70,7 +70,7 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
 
 /** Only a built-in loss or a final activation says how to read an output. Throws {@link GraphError} without one. */
 function checkCustomLossOutput(metric: MetricName, input: MetricInput): void {
-  const { term, endsWithSigmoid, endsWithSoftmax, mask } = input;
+  const { term, endsWithSigmoid, endsWithSoftmax } = input;
   if (typeof term?.fn === 'string') return;
   if (endsWithSigmoid || endsWithSoftmax) {
     if (term?.fromLogits !== true) return;
@@ -79,7 +79,7 @@ function checkCustomLossOutput(metric: MetricName, input: MetricInput): void {
   }
   if (hasSparseLabels(input)) return;
   const classes = classCount(input);
-  if (classes > 1) return input.requireOneClass(input.y, { metric, classes, allowsEmptyRows: mask !== undefined });
+  if (classes > 1) return input.requireOneClass(input.y, { metric, classes });
   const needsThreshold = metric !== 'auc' && metric !== 'perplexity' && !isTop(metric);
   if (!needsThreshold || term?.fromLogits !== undefined) return;
   const problem = `validation.metrics has ${metric}, which needs a threshold, but the loss is a function and the output has no sigmoid`;

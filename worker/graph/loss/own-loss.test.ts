@@ -110,6 +110,13 @@ describe('A custom loss or metric', () => {
     }
   });
 
+  it('may compare all pairs of two matrices, but not of two columns', async () => {
+    const loss: LossFunction = (tf, y, p, _weight) => tf.mean(tf.square(tf.sub(tf.expandDims(y, 1), p)));
+    const outputs = [0, 1, 2].map((value) => [value, value]);
+    assertNear((await measure({ outputs, y: outputs.flat(), loss }))['loss'], 12 / 9);
+    await assert.rejects(measure({ ...regression, loss }), /shape \[n, 1\] against one of shape \[n, 1, 1\]/);
+  });
+
   // The mean of the squared differences of all nine pairs of 1, 2 and 3.
   const pairwise: Record<string, LossFunction> = {
     'a column against a row': (tf, y, p, _weight) =>
@@ -157,7 +164,10 @@ describe('A built-in metric with a custom loss', () => {
       [1, 1, 0, 0, 0, 1],
     ];
     assertNear((await measure({ ...job, y: oneHot }))['accuracy'], 1 / 2);
-    const refusal = /a row of y sums to 2 instead of 1; .* activation: 'sigmoid'/;
+    // As in Keras, the class of a row is its first largest value.
+    const others = { padded: [0, 0, 0, 0, 0, 1], soft: [0.6, 0.1, 0, 0, 0.2, 0.5], signs: [1, -1, -1, -1, -1, 1] };
+    for (const [kind, y] of Object.entries(others)) assert.equal((await measure({ ...job, y }))['accuracy'], 1, kind);
+    const refusal = /a row of y has several ones; .* activation: 'sigmoid'/;
     await assert.rejects(measure({ ...job, y: severalLabels }), { name: 'GraphError', message: refusal });
     await assert.rejects(measure({ ...job, y: oneHot }, severalLabels), { name: 'ProgramError', message: refusal });
     assertNear((await measure({ ...job, y: severalLabels, activation: 'sigmoid' }))['accuracy'], 5 / 6);
