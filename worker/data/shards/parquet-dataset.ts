@@ -3,7 +3,7 @@ import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } f
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
-import { numericColumnsOf, refusingNullAsZero } from './parquet-nulls.ts';
+import { refusingGaps } from './parquet-nulls.ts';
 import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 
 export interface ParquetDatasetOptions<Row> extends FileOptions {
@@ -11,7 +11,10 @@ export interface ParquetDatasetOptions<Row> extends FileOptions {
   map: MapFunction<Row>;
   /** The columns to read. Default: all. */
   columns?: readonly string[];
-  /** A missing value is `null`. Whether a row is corrupt if `map` turns a missing number into 0. Default: `error`. */
+  /**
+   * With `error`, the default, a missing value is `undefined`, and a row is corrupt if `map` lets that value into its
+   * sample. With `zero`, a missing value is `null`, which JavaScript takes for 0.
+   */
   missing?: 'error' | 'zero';
 }
 
@@ -46,11 +49,6 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   warnOfBrokenShards(files.filter((_, at) => footers[at] === undefined).map(({ name }) => name));
   const blocks = files.flatMap((file, at) => [...rowGroups(file, footers[at])]);
   if (blocks.length === 0) throw emptyDataset(files);
-  if (options.missing === 'zero') return new ShardedDataset(blocks, options.map);
-  const { parquetSchema } = await import('hyparquet');
-  const numericColumns = footers.flatMap((footer) => (footer ? numericColumnsOf(parquetSchema(footer.metadata)) : []));
-  return new ShardedDataset(
-    blocks,
-    refusingNullAsZero(options.map as MapFunction<unknown>, [...new Set(numericColumns)]),
-  );
+  const map = options.map as MapFunction<unknown>;
+  return new ShardedDataset(blocks, options.missing === 'zero' ? map : refusingGaps(map));
 }

@@ -22,47 +22,50 @@ async function secondOf(
   return [...((await getItem(1, Math.random)).x as Float32Array)];
 }
 
-describe('missing numbers in parquetDataset', () => {
-  it('are refused if map takes them for 0', async () => {
-    const refusal = (column: string) => new RegExp(`row 1\\): column ${column} has a missing value.*missing: 'zero'`);
-    await assert.rejects(
-      secondOf(({ area }) => [(area - 50) / 10]),
-      refusal('area'),
-    );
-    await assert.rejects(
-      secondOf(({ area }, random) => [area + random()]),
-      refusal('area'),
-    );
-    await assert.rejects(
-      secondOf(({ readings }) => readings),
-      refusal('readings'),
-    );
-    const map = ({ label }: Row) => ({ x: Float32Array.of(1), y: Int32Array.of(label) });
+const refusal = (column: string) => new RegExp(`row 1\\): column ${column} has a missing value; .*\\?\\?`);
+
+describe('missing values in parquetDataset', () => {
+  const uses: Record<string, (row: Row) => number[]> = {
+    area: ({ area }) => [Math.floor(area / 10) + Math.random()],
+    readings: ({ readings }) => readings,
+    sold: ({ sold }) => [Number(sold)],
+    price: ({ price }) => [price],
+    half: ({ half }) => [half],
+    place: ({ place }) => [place.x],
+    'area or price': ({ area, price }) => [area * price],
+  };
+  for (const [column, use] of Object.entries(uses))
+    it(`are refused in ${column}`, () => assert.rejects(secondOf(use), refusal(column)));
+
+  const targets: Record<string, (label: number) => Int32Array> = {
+    of: (label) => Int32Array.of(label),
+    from: (label) => Int32Array.from([label], (value) => value - 1),
+    new: (label) => new Int32Array([label]),
+  };
+  for (const [how, targetOf] of Object.entries(targets))
+    it(`become class 0 only with ??, in an Int32Array made by ${how}`, async () => {
+      const x = Float32Array.of(1);
+      const later = async ({ label }: Row) => ({ x, y: targetOf(await Promise.resolve(label)) });
+      await assert.rejects(
+        secondOf(() => [], { map: later }),
+        refusal('label'),
+      );
+      assert.deepEqual(await secondOf(() => [], { map: ({ label }) => ({ x, y: targetOf(label ?? 0) }) }), [1]);
+      assert.equal(Int32Array, new Int32Array().constructor);
+    });
+
+  it('do not become class 0 by an assignment', async () => {
+    const map = ({ label }: Row) => ({ x: Float32Array.of(1), y: new Int32Array(1).fill(label) });
     await assert.rejects(
       secondOf(() => [], { map }),
-      refusal('label'),
+      /column label has a missing value, which may have become class 0/,
     );
   });
 
-  const uses: Record<string, (row: Row) => number> = {
-    sold: ({ sold }) => Number(sold),
-    price: ({ price }) => price,
-    half: ({ half }) => half,
-    place: ({ place }) => place.x,
-    'area or price': ({ area, price }) => area * price,
-  };
-  for (const [column, use] of Object.entries(uses))
-    it(`are refused in ${column}`, async () => {
-      await assert.rejects(
-        secondOf((row) => [use(row)]),
-        new RegExp(`column ${column} has a missing value`),
-      );
-    });
-
-  it('pass once either line of the advice is followed', async () => {
-    assert.deepEqual(await secondOf(({ area }) => [area], { missing: 'zero' }), [0]);
-    assert.deepEqual(await secondOf(({ area, sold }) => [area ?? 50, Number(sold ?? true)]), [50, 1]);
-    assert.deepEqual(await secondOf(({ area }) => [area, Number(area === null)]), [0, 1]);
+  it('pass once either line of the advice is followed, with one call of map', async () => {
+    assert.deepEqual(await secondOf(({ area }) => [area, Number(area === null)], { missing: 'zero' }), [0, 1]);
+    let calls = 0;
+    assert.deepEqual(await secondOf(({ area, sold }) => [area ?? 0, Number(sold ?? true), ++calls]), [0, 1, 2]);
   });
 
   it('do not matter in text, or in columns that map does not use', async () => {

@@ -1,69 +1,66 @@
-import { isDeepStrictEqual } from 'node:util';
-import type { SchemaTree } from 'hyparquet';
+import { override } from '../../engine/override.ts';
+import type { Batch, BatchData } from '../../program/define.ts';
 import type { MapFunction } from './sharded-dataset.ts';
 
-type Row = Readonly<Record<string, unknown>>;
+type Cells = Record<string, unknown>;
 
-/** The columns that hold numbers or booleans, or lists or structs of them. */
-export function numericColumnsOf({ children }: SchemaTree): string[] {
-  const isNumeric = ({ element, children: fields }: SchemaTree): boolean => {
-    if (fields.length > 0) return fields.every(isNumeric);
-    const types = [element.type, element.converted_type, element.logical_type?.type];
-    return types.some((type) => /^(BOOLEAN|INT32|INT64|FLOAT16|FLOAT|DOUBLE|DECIMAL)$/.test(type ?? ''));
-  };
-  return children.filter(isNumeric).map(({ element }) => element.name);
+/** Replaces null with undefined in place, also inside lists and structs. Returns whether a value is missing. */
+function unsetNulls(cells: Cells, key: string | number): boolean {
+  const value = (cells[key] ??= undefined);
+  if (!Array.isArray(value) && value?.constructor !== Object) return value === undefined;
+  let hasGap = false;
+  for (const inner of Array.isArray(value) ? value.keys() : Object.keys(value))
+    hasGap = unsetNulls(value as Cells, inner) || hasGap;
+  return hasGap;
 }
 
-const isStruct = (value: unknown): value is Row => value?.constructor === Object;
+/** For each Int32Array that a watched `map` has made from a list, whether the list had a missing value. */
+const hadGap = new WeakMap<object, boolean>();
+const Integers = Int32Array;
 
-function hasNull(value: unknown): boolean {
-  if (Array.isArray(value)) return value.some(hasNull);
-  return isStruct(value) ? Object.values(value).some(hasNull) : value === null;
+function integersOf(values: unknown[]): Int32Array {
+  const integers = new Integers(values as number[]);
+  hadGap.set(
+    integers,
+    values.some((value) => Number.isNaN(Number(value))),
+  );
+  return integers;
 }
 
-function filled(value: unknown, filler: number): unknown {
-  if (Array.isArray(value)) return value.map((each) => filled(each, filler));
-  if (!isStruct(value)) return value ?? filler;
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, filled(field, filler)]));
-}
+/** An Int32Array stores undefined and NaN as 0, so a gap shows only while the array is made. */
+const factories: Cells = {
+  of: (...values: number[]) => integersOf(values),
+  from: (...source: Parameters<typeof Array.from<unknown, number>>) => integersOf(Array.from(...source)),
+};
+const WatchedIntegers = new Proxy(Integers, {
+  construct: (_, given) => (Array.isArray(given[0]) ? integersOf(given[0]) : Reflect.construct(Integers, given)),
+  get: (_, name) => (name === 'of' || name === 'from' ? factories[name] : Reflect.get(Integers, name)),
+});
+let watchedCalls = 0;
+let watching: Disposable | undefined;
 
-/**
- * Wraps `map`, so that it throws for a row in which it takes a missing number for 0. JavaScript does that in arithmetic
- * and in typed arrays, without an error. A `map` that ignores the column, or handles null otherwise, is not affected.
- */
-export function refusingNullAsZero(map: MapFunction<Row>, numericColumns: readonly string[]): MapFunction<Row> {
+const arraysOf = (part: Batch['y']): BatchData[] => (ArrayBuffer.isView(part) ? [part] : Object.values(part ?? {}));
+const hasGap = (array: BatchData) => hadGap.get(array) ?? (array instanceof Float32Array && array.includes(Number.NaN));
+const mayBeGap = (target: BatchData) => target instanceof Integers && !hadGap.has(target) && target.includes(0);
+
+/** Wraps `map`, so that it gets undefined for a missing value, and throws if such a value reaches its sample. */
+export function refusingGaps(map: MapFunction<Cells>): MapFunction<Cells> {
   return async (row, random) => {
-    const gaps = numericColumns.filter((column) => hasNull(row[column]));
+    const gaps = Object.keys(row).filter((column) => unsetNulls(row, column));
     if (gaps.length === 0) return await map(row, random);
-    const drawn: number[] = [];
     const read = new Set<string | symbol>();
-    const sampleOf = async (cells: Row) => {
-      let draws = 0;
-      const watched = new Proxy(structuredClone(cells), {
-        get: (copy, name) => read.add(name) && Reflect.get(copy, name),
-      });
-      return await map(watched, () => (drawn[draws++] ??= random()));
-    };
-    const first = await sampleOf(row);
-    const readGaps = gaps.filter((name) => read.has(name));
-    if (readGaps.length === 0) return first;
-    // `map` may refill one buffer, so each result is copied before the next call.
-    const sample = structuredClone(first);
-    const isSameWith = async (columns: readonly string[], filler: number) => {
-      const cells = Object.fromEntries(columns.map((column) => [column, filled(row[column], filler)]));
-      const other = await sampleOf({ ...row, ...cells }).catch(() => undefined);
-      return isDeepStrictEqual(structuredClone(other), sample);
-    };
-    const suspects = readGaps.map((column) => [column]);
-    // A product of two missing numbers stays 0 unless both are filled.
-    if (readGaps.length > 1) suspects.push(readGaps);
-    for (const columns of suspects) {
-      if (!(await isSameWith(columns, 0)) || (await isSameWith(columns, 1))) continue;
-      const problem = `column ${columns.join(' or ')} has a missing value, which map turns into 0`;
-      throw new Error(
-        `${problem}; if that is meant, pass missing: 'zero' to parquetDataset, or else handle null in map`,
-      );
-    }
-    return await sampleOf(row);
+    const watched = new Proxy(row, { get: (_, name) => read.add(name) && Reflect.get(row, name) });
+    if (watchedCalls++ === 0) watching = override(globalThis, { Int32Array: WatchedIntegers });
+    const sample = await Promise.try(map, watched, random).finally(() => {
+      if (--watchedCalls === 0) watching?.[Symbol.dispose]();
+    });
+    const columns = gaps.filter((column) => read.has(column));
+    if (columns.length === 0) return sample;
+    const problem = `column ${columns.join(' or ')} has a missing value`;
+    if ([sample?.x, sample?.y, sample?.sampleWeight].flatMap(arraysOf).some(hasGap))
+      throw new Error(`${problem}; fill it in map with ??, as in row.${columns[0]} ?? 0, or pass missing: 'zero'`);
+    if (arraysOf(sample?.y).some(mayBeGap))
+      throw new Error(`${problem}, which may have become class 0; make y with Int32Array.of or Int32Array.from`);
+    return sample;
   };
 }
