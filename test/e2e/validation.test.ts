@@ -9,6 +9,15 @@ import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/overfitting.ts') };
 
+async function failInValidation(rig: WorkerRig, more: WorkerGroupOptions) {
+  const module = path.resolve(import.meta.dirname, 'programs/late-validation-error.ts');
+  const workers = rig.start({ program: { module }, worldSize: 2, steps: 3, hasPersistentCheckpoints: true, ...more });
+  await exitsOf(workers);
+  for (const { output } of workers) assert.match(output, /the last sample is broken/);
+  const checkpoint = decodeLayout(readFileSync(path.join(rig.directory, 'checkpoints/uid-1/1/step-3.safetensors')));
+  assert.ok(checkpoint.ok && checkpoint.value.step === 3, JSON.stringify(checkpoint));
+}
+
 describe('a run with validation data @e2e', function () {
   this.timeout(300_000);
   let rig: WorkerRig;
@@ -55,6 +64,8 @@ describe('a run with validation data @e2e', function () {
     assert.match(third.output, /stopped early after step 20/);
     assert.equal(rig.reports(2)[0]?.weightsDigest, reports[0]?.weightsDigest);
   });
+
+  it('saves a checkpoint before it fails, if the last validation of rank 1 throws', () => failInValidation(rig, {}));
 
   it('stops at the same step with the same weights after a kill and resume @slow', async () => {
     if (undisturbed === undefined) {
@@ -149,6 +160,9 @@ describe('a sharded run that is stopped during its final validation @native', fu
     const resultsOf = ({ reports: [report] }: Completed) => [report!.validation, report!.best];
     assert.deepEqual(resultsOf(resumed), resultsOf(undisturbed));
   });
+
+  it('saves its shards before it fails, if that validation throws @slow', () =>
+    failInValidation(rig, { sharding: 'Full', env }));
 
   it('finishes if its checkpoints would be lost with its pods @slow', async () => {
     const { codes, output } = await stopInFinalValidation(false);

@@ -9,6 +9,7 @@ import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
+import type { OverlapReport } from './validation-overlap.ts';
 
 export interface DataTimeouts {
   /** Timeout for the first batch. */
@@ -33,6 +34,7 @@ export class DataThread implements DataSource {
   readonly #opened = Promise.withResolvers<this>();
   readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
   readonly #firstBatches = Promise.withResolvers<string[]>();
+  readonly #overlap = Promise.withResolvers<OverlapReport | undefined>();
   readonly #queues = new Set<BatchQueue>();
   /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
@@ -70,6 +72,12 @@ export class DataThread implements DataSource {
   digestFirstBatches(): Promise<string[]> {
     this.#thread.postMessage('firstBatches');
     return this.#answer(this.#firstBatches.promise, 'its first batches');
+  }
+
+  /** See `ProgramData.overlap`. Call it after {@link fingerprint} has resolved. */
+  overlap(specs: readonly FeedSpec[]): Promise<OverlapReport | undefined> {
+    this.#thread.postMessage({ kind: 'overlap', specs });
+    return this.#answer(this.#overlap.promise, 'its first training and validation samples');
   }
 
   #answer<T>(answer: Promise<T>, what: string): Promise<T> {
@@ -148,6 +156,7 @@ export class DataThread implements DataSource {
     if (message.kind === 'progress') return this.#onProgress(message.progress);
     if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
     if (message.kind === 'firstBatches') return this.#firstBatches.resolve(message.digests);
+    if (message.kind === 'overlap') return this.#overlap.resolve(message.report);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));
       return;

@@ -8,6 +8,7 @@ import type { DataFingerprint } from './fingerprint.ts';
 import type { BatchQueue } from './queue.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, StepRange } from './source.ts';
+import type { OverlapReport } from './validation-overlap.ts';
 
 /** The `workerData` of the data thread. */
 export interface OpenRequest {
@@ -29,6 +30,7 @@ export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
   | { kind: 'firstBatches'; digests: string[] }
+  | { kind: 'overlap'; report: OverlapReport | undefined }
   | { kind: 'progress'; progress: DataProgress }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

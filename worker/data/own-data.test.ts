@@ -4,7 +4,6 @@ import type { Batch, TrainingProgram } from '../program/define.ts';
 import type { FeedSpec } from './batch.ts';
 import { ProgramData } from './program-data.ts';
 import { randomSplit } from './random-split.ts';
-import { chooseValidationDraw } from './validation-leaks.ts';
 
 type Data = TrainingProgram['data'];
 type Tf = Parameters<Data>[0]['tf'];
@@ -37,8 +36,9 @@ async function read(data: Data, validationData?: Data, steps = 8) {
   const program = { data, ...(validationData && { validation: { data: validationData } }) } as TrainingProgram;
   const opened = await ProgramData.open(program, context);
   const { randomnessProblem } = await opened.fingerprint();
+  const overlap = await opened.overlap(specs);
   const trained = await idsIn(opened.training(specs, { ...context, steps }));
-  return { trained, validated: await idsIn(opened.validationData(specs, context)), randomnessProblem };
+  return { trained, validated: await idsIn(opened.validationData(specs, context)), randomnessProblem, overlap };
 }
 
 describe('A dataset that refills one buffer', () => {
@@ -97,8 +97,67 @@ describe('A dataset that refills one buffer', () => {
   });
 });
 
+describe('An async getItem with one array for all targets', () => {
+  const withTarget = [...specs, { ...specs[0]!, part: 'y', name: 'y', shape: [batchSize, 1] } as FeedSpec];
+  async function train(targetOf: (id: number) => number) {
+    const y = Float32Array.of(0);
+    const calls = { pending: 0, most: 0 };
+    const getItem = async (id: number) => {
+      calls.most = Math.max(calls.most, ++calls.pending);
+      await Promise.resolve();
+      y[0] = targetOf(id);
+      await setImmediate();
+      calls.pending -= 1;
+      return { x: sample(id), y };
+    };
+    const opened = await ProgramData.open({ data: () => ({ numSamples: 64, getItem }) } as never, context);
+    const batches = opened.training(withTarget, { ...context, steps: 16 });
+    const targets = new Map<number, number>();
+    for await (const { feeds } of batches) feeds[1]!.forEach((target, at) => targets.set(feeds[0]![2 * at]!, target));
+    assert.deepEqual(targets, new Map(ids(0, 64).map((id) => [id, targetOf(id)])));
+    return calls.most;
+  }
+
+  it('loads concurrently while the array is constant', async () => assert.ok((await train(() => 1)) > batchSize));
+
+  it('keeps a rare target, although the next call changes the array back', async () => {
+    for (const rare of [5, 20, 41, 63]) await train((id) => Number(id === rare));
+  });
+});
+
+describe('A resumed batch generator', () => {
+  const batchesFrom = function* (next: () => number) {
+    for (;;) yield { x: inMemory(ids(0, batchSize).map(next)).x };
+  };
+  async function resume(data: Data) {
+    const progress: unknown[] = [];
+    const opened = await ProgramData.open({ data } as TrainingProgram, context, {
+      progress: (done) => progress.push(done),
+    });
+    // The first 12 samples were trained in two steps, with another batch size.
+    const trained = await idsIn(opened.training(specs, { ...context, startStep: 2, startSample: 12, steps: 4 }));
+    return { trained, hasProgress: progress.length > 0 };
+  }
+  const counter = (next: number) => () => next++;
+
+  it('skips the trained batches if it ignores its position, and reports that as progress', async () => {
+    assert.deepEqual(await resume(() => batchesFrom(counter(0))), { trained: ids(12, 20), hasProgress: true });
+  });
+
+  it('is left alone if it reads its position, even if it then begins an epoch', async () => {
+    const { trained } = await resume(({ startSample }) => batchesFrom(counter(startSample % 12)));
+    assert.deepEqual(trained, ids(0, 8));
+  });
+
+  it('is left alone if it reads from a queue', async () => {
+    const queue = counter(0);
+    assert.deepEqual((await resume(() => batchesFrom(queue))).trained, ids(4, 12));
+  });
+});
+
 describe('Validation data', () => {
-  const assertHeldOut = ({ trained, validated, randomnessProblem }: Awaited<ReturnType<typeof read>>) => {
+  const assertHeldOut = ({ trained, validated, randomnessProblem, overlap }: Awaited<ReturnType<typeof read>>) => {
+    assert.equal(overlap, undefined);
     assert.deepEqual([new Set(trained).size, new Set(validated).size, randomnessProblem], [32, 8, undefined]);
     assert.deepEqual(
       validated.filter((id) => trained.includes(id)),
@@ -110,18 +169,36 @@ describe('Validation data', () => {
     return rows;
   };
 
-  it('rules out loader threads only if its check has reordered the training samples', async () => {
-    const isRepeatableWith = async (shuffle: (rows: number[]) => unknown) => {
-      const rows = ids(0, 32);
-      // The sample 31 is in both parts, which starts the check.
-      const callAgain = async (stream: string) => indexed(stream === 'data' ? ids(31, 39) : ids(40, 48));
-      const callTrainingAgain = async () => shuffle(rows);
-      const first = await callAgain('data');
-      return (await chooseValidationDraw({ first, callAgain, training: indexed(rows), callTrainingAgain }))
-        .isRepeatable;
+  const assertCounted = ({ trained, validated, overlap }: Awaited<ReturnType<typeof read>>, isLeak: boolean) => {
+    const count = validated.filter((id) => trained.includes(id)).length;
+    assert.match(overlap!.message, new RegExp(`^${count} of ${validated.length} validation samples also occur`));
+    assert.equal(overlap!.isLeak, isLeak);
+  };
+
+  it('is not reported for an overlap that the repeats within the training data explain', async () => {
+    const draws = (count: number, from: number) =>
+      ids(from, from + count).map((at) => Math.floor(1e4 * Math.sin(at) ** 2) % 900);
+    const { overlap } = await read(
+      () => inMemory(draws(800, 0)),
+      () => inMemory(draws(200, 800)),
+    );
+    assert.equal(overlap, undefined);
+  });
+
+  it('is compared with a bounded number of training samples, and takes no batch from a generator', async () => {
+    let reads = 0;
+    const getItem = (id: number) => ((reads += 1), { x: sample(id) });
+    const { overlap } = await read(
+      () => ({ numSamples: 1e6, getItem }),
+      () => inMemory(ids(0, 8)),
+    );
+    assert.match(overlap!.message, /^at least 8 of 8 /);
+    assert.ok(reads < 2000, `${reads} reads`);
+    const queue = ids(0, 64).values();
+    const fromQueue = function* () {
+      for (;;) yield { x: inMemory(ids(0, 4).map(() => queue.next().value!)).x };
     };
-    assert.equal(await isRepeatableWith((rows) => rows.reverse()), false);
-    assert.equal(await isRepeatableWith((rows) => rows.toReversed()), true);
+    assert.deepEqual((await read(fromQueue, () => inMemory(ids(90, 98)))).trained, ids(0, 32));
   });
 
   for (const [kind, datasetOf] of Object.entries({ 'in memory': inMemory, 'with getItem': indexed })) {
@@ -133,22 +210,29 @@ describe('Validation data', () => {
 
     it(`${kind} is refused after a shuffle in place, and held out after a shuffle of a copy`, async () => {
       const allRows = ids(0, 40);
-      await assert.rejects(
-        split((tf) => shuffled(tf, allRows)),
-        /in place, but a copy, as in const rows = \[\.\.\.allRows\]/,
-      );
+      assertCounted(await split((tf) => shuffled(tf, allRows)), true);
       assertHeldOut(await split((tf) => shuffled(tf, [...allRows])));
     });
 
     it(`${kind} is refused if only it shuffles a copy, and data shuffles the array in place`, async () => {
       const allRows = ids(0, 40);
-      await assert.rejects(
-        read(
-          ({ tf }) => datasetOf(shuffled(tf, allRows).slice(0, 32)),
-          ({ tf }) => datasetOf(shuffled(tf, [...allRows]).slice(32)),
-        ),
-        /data shuffles an array in place.*const rows = \[\.\.\.allRows\] in both functions/,
+      const leaking = await read(
+        ({ tf }) => datasetOf(shuffled(tf, allRows).slice(0, 32)),
+        ({ tf }) => datasetOf(shuffled(tf, [...allRows]).slice(24)),
       );
+      assertCounted(leaking, true);
+    });
+
+    it(`${kind} is counted, but not refused, if only data shuffles`, async () => {
+      const data: Data = ({ tf }) => datasetOf(shuffled(tf, ids(0, 40)).slice(0, 32));
+      assertCounted(await read(data, () => datasetOf(ids(32, 40))), false);
+    });
+
+    it(`${kind} is called once, and may return other samples in each call`, async () => {
+      const rests = [ids(32, 40), ids(0, 8)];
+      const data: Data = ({ tf }) => datasetOf(shuffled(tf, ids(0, 32)));
+      assertHeldOut(await read(data, ({ tf }) => datasetOf(shuffled(tf, rests.shift()!))));
+      assert.equal(rests.length, 1);
     });
 
     it(`${kind} may shuffle the part that data has left over, also if samples repeat`, async () => {
@@ -218,6 +302,13 @@ describe('Validation data', () => {
         /shuffle\(bufferSize, 'a seed', false\)/,
       );
     assertHeldOut(await splitAfter((all) => all.shuffle(40, 'a seed', false)));
+  });
+
+  it('of tf.data is counted by samples, without changing the order of training', async () => {
+    const data: Data = ({ tf }) => elements(tf).take(32).shuffle(32, 'a seed').batch(4);
+    const counted = await read(data, ({ tf }) => elements(tf).skip(27).batch(8));
+    assertCounted(counted, false);
+    assert.deepEqual(counted.trained, (await read(data)).trained);
   });
 
   it('of tf.data may be split before a shuffle, and the training data may be augmented', async () => {

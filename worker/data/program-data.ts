@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { generator } from '../engine/random.ts';
 import { asProgramError, callProgram, ProgramError, textOf } from '../errors/program-error.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
@@ -9,7 +10,7 @@ import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
 import { isTfDataset } from './elements.ts';
 import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
-import { LoaderPool, type PoolOptions, prefetchBatches } from './loader/pool.ts';
+import { LoaderPool, type PoolOptions, prefetchBatches, type ValidationDraw } from './loader/pool.ts';
 import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
 import type { PreparedBatch } from './queue.ts';
@@ -30,12 +31,17 @@ import { createScope, type DataScope, type DataSummary, maxSources, type Trainin
 import { type ShardedBatch, ShardedDataset } from './shards/sharded-dataset.ts';
 import { type Context, type DataShard, type DataSource, dataContextOf, type StepRange } from './source.ts';
 import {
-  chooseValidationDraw,
+  canRestart,
+  commonLength,
+  countOverlap,
+  isGenerator,
+  isLarge,
+  type OverlapReport,
+  readableOf,
   rejectReshuffledSplit,
-  usualDraw,
-  type ValidationDraw,
+  reportOverlap,
   ValidationLeakError,
-} from './validation-leaks.ts';
+} from './validation-overlap.ts';
 
 type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 
@@ -85,8 +91,7 @@ export class ProgramData implements DataSource {
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
   /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
-  /** Undefined until validation.data has been called. */
-  #validationDraw: ValidationDraw | undefined;
+  #hasCalledValidation = false;
   #firstBatchDigests: Promise<string[]> | undefined;
 
   private constructor(
@@ -259,39 +264,60 @@ export class ProgramData implements DataSource {
     };
   }
 
+  /** Counts the validation samples that are trained. Returns undefined if there is nothing to report. */
+  async overlap(specs: readonly FeedSpec[]): Promise<OverlapReport | undefined> {
+    if (!this.#hasCalledValidation) await this.#openValidation().catch(() => {});
+    const value = this.#validationData;
+    if (value === undefined || isGenerator(value)) return undefined;
+    const sampleLength = specs.reduce((sum, spec) => sum + (spec.part === 'x' ? perSample(spec) : 0), 0);
+    const [training, validation] = [await readableOf(this.#dataset, this.example), await readableOf(value)];
+    const areBothRandom = this.#randomness.isCallRandom && this.#pool.validationDraw.calls.length > 0;
+    let overlap = await countOverlap(training, validation, sampleLength);
+    // Only a complete count can refuse a job, so a suspicion is worth more reads.
+    if (areBothRandom && overlap.excess > 0 && !overlap.isComplete)
+      overlap = await countOverlap(training, validation, sampleLength, 64);
+    return reportOverlap(overlap, areBothRandom);
+  }
+
   async #openValidation(): Promise<{ value: Dataset | undefined; isRandom: boolean }> {
     if (this.#validationData !== undefined) return { value: this.#validationData, isRandom: false };
-    let opened = await this.#callValidation(this.#validationDraw?.stream ?? 'data');
-    if (opened.value !== undefined && this.#validationDraw === undefined) {
+    const draw = this.#pool.validationDraw;
+    let opened = await this.#callValidation(draw.stream);
+    if (opened.value !== undefined && !this.#hasCalledValidation) {
       rejectReshuffledSplit(this.#dataset, opened.value);
-      const draw = opened.isRandom ? await this.#chooseValidationDraw(opened.value) : usualDraw;
-      this.#validationDraw = draw;
-      this.#pool.setValidationDraw(draw);
-      const isUsedUp = !canRestart(opened.value) || !draw.isRepeatable || draw.stream !== 'data';
-      if (opened.isRandom && isUsedUp) opened = await this.#callValidation(draw.stream);
+      this.#hasCalledValidation = true;
+      if (opened.isRandom) draw.calls.push('data');
+      // One function for both means validating on the training data.
+      const isSame = (this.#program.data as unknown) === this.#program.validation?.data;
+      if (opened.isRandom && this.#randomness.isCallRandom && !isSame) {
+        const own = await this.#ownValidation(opened.value);
+        if (own !== undefined) draw.stream = 'validation';
+        opened = canRestart(opened.value)
+          ? { ...opened, value: own ?? opened.value }
+          : await this.#callValidation(draw.stream);
+      }
     }
     if (opened.value !== undefined && canRestart(opened.value)) this.#validationData = opened.value;
     return opened;
   }
 
-  #callValidation(stream: ValidationDraw['stream'], scope = this.#scope) {
-    const { parameters, seed } = this.#context;
-    const call = () => this.#program.validation?.data(withTf({ parameters, seed }));
-    return withScope(scope, () => withMathRandom(seed, stream, call));
+  /**
+   * Both functions get the same random numbers, so that they can shuffle alike. But synthetic validation data then
+   * repeats the training data. Returns the validation data for other numbers, if those end the overlap.
+   */
+  async #ownValidation(first: Dataset): Promise<Dataset | undefined> {
+    const [training, validation] = [await readableOf(this.#dataset, this.example), await readableOf(first)];
+    const length = await commonLength(training, validation);
+    if (!isLarge(await countOverlap(training, validation, length))) return undefined;
+    this.#pool.validationDraw.calls.push('validation');
+    const own = (await this.#callValidation('validation')).value!;
+    return isLarge(await countOverlap(training, await readableOf(own), length)) ? undefined : own;
   }
 
-  #chooseValidationDraw(first: Dataset): Promise<ValidationDraw> {
-    // The further calls must not count corrupt samples again.
-    const { shared, classes, length } = this.#scope;
-    const scope = { ...createScope(Infinity), shared, classes, length };
-    const callAgain = async (stream: ValidationDraw['stream']) => (await this.#callValidation(stream, scope)).value!;
-    const firstBatch = this.#opened?.first ?? this.example;
-    const readable = canRestart(this.#dataset) ? this.#dataset : firstBatch && [firstBatch];
-    // One function for both means validating on the training data.
-    const isSame = (this.#program.data as unknown) === this.#program.validation?.data;
-    const training = this.#randomness.isCallRandom && !isSame ? readable : undefined;
-    const callTrainingAgain = () => withScope(scope, () => callData(this.#program, this.#context));
-    return chooseValidationDraw({ first, callAgain, training, callTrainingAgain });
+  #callValidation(stream: ValidationDraw['stream']) {
+    const { parameters, seed } = this.#context;
+    const call = () => this.#program.validation?.data(withTf({ parameters, seed }));
+    return withScope(this.#scope, () => withMathRandom(seed, stream, call));
   }
 
   async *training(
@@ -379,10 +405,19 @@ export class ProgramData implements DataSource {
       return resumed([opened.first], opened.rest);
     await opened?.rest.return();
     const context = { ...this.#context, ...shard };
-    return toBatches(
-      isMapStyle(this.#dataset) ? this.#dataset : (await callData(this.#program, context)).value,
-      context,
-    );
+    if (isMapStyle(this.#dataset)) return toBatches(this.#dataset, context);
+    let hasReadPosition = false as boolean;
+    const { value } = await callData(this.#program, context, () => (hasReadPosition = true));
+    const batches = toBatches(value, context);
+    const first = await batches.next();
+    if (first.done === true) return batches;
+    const isFirstOfJob = isDeepStrictEqual(digestBatches([first.value]), digestBatches([this.example]));
+    const trainedBatches = Math.floor(shard.startSample / dataContextOf(context).globalBatchSize);
+    const all = resumed([first.value], batches);
+    // A generator that begins with another batch may read from a queue, and skipping would lose its samples.
+    if (!hasReadPosition && isFirstOfJob && startStep === 0)
+      await skipBatches(all, trainedBatches, this.#scope.progress);
+    return all;
   }
 
   /** Repeats a `tf.data` dataset indefinitely. Unbatched samples are shuffled; a batched dataset keeps its order. */
@@ -412,8 +447,6 @@ function skipLimitOf({ maxSkippedSamples: given = 0 }: TrainingProgram, paramete
   throw new ProgramError('badOption', `maxSkippedSamples must return an integer of at least 0, not ${textOf(limit)}`);
 }
 
-const canRestart = (data: Dataset): boolean => isMapStyle(data) || isTfDataset(data) || Array.isArray(data);
-
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;
 
 /** Yields the indices of an example batch: the first `samples` samples that this rank trains on, or cheaper ones. */
@@ -429,9 +462,9 @@ function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): 
   return x?.length === perSample(input);
 }
 
-async function callData(program: TrainingProgram, context: Context) {
+async function callData(program: TrainingProgram, context: Context, onPositionRead?: () => void) {
   try {
-    return await withMathRandom(context.seed, 'data', () => program.data(dataContextOf(context)));
+    return await withMathRandom(context.seed, 'data', () => program.data(dataContextOf(context, onPositionRead)));
   } catch (error) {
     throw asProgramError('data', error);
   }
@@ -444,6 +477,15 @@ function toBatches(data: Dataset, context: Context): BatchGenerator {
 async function* resumed(read: readonly Batch[], rest: BatchGenerator): BatchGenerator {
   yield* read;
   yield* rest;
+}
+
+async function skipBatches(batches: BatchGenerator, count: number, progress: DataScope['progress']): Promise<void> {
+  let reportedMs = -Infinity;
+  for (let skipped = 0; skipped < count && (await batches.next()).done !== true; skipped++) {
+    if (performance.now() - reportedMs < 1000) continue;
+    reportedMs = performance.now();
+    progress('reading');
+  }
 }
 
 async function* failing(error: unknown): BatchGenerator {

@@ -21,8 +21,12 @@ export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSiz
 
 export type Context = DataShard & Pick<DataContext<unknown>, 'parameters' | 'startStep' | 'startSample'>;
 
-export function dataContextOf(context: Context): DataContext<unknown> {
-  return withTf({ globalBatchSize: context.worldSize * context.batchSize, ...context });
+/** @param onPositionRead called whenever the program reads `startStep` or `startSample` */
+export function dataContextOf(context: Context, onPositionRead = () => {}): DataContext<unknown> {
+  const given = withTf({ globalBatchSize: context.worldSize * context.batchSize, ...context });
+  for (const name of ['startStep', 'startSample'] as const)
+    Object.defineProperty(given, name, { get: () => (onPositionRead(), context[name]) });
+  return given;
 }
 
 /** The zero-based steps from `startStep` (inclusive) to `steps` (exclusive). */

@@ -6,6 +6,7 @@ import { writeOutputDirectly } from '../io/thread-output.ts';
 import { failureOf } from '../program/classify.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
+import type { FeedSpec } from './batch.ts';
 import { loaderLimits } from './loader/sizing.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { startRegistering, stopRegistering } from './opened-inputs.ts';
@@ -37,12 +38,14 @@ async function serveData(): Promise<void> {
   );
   const { example, samples, isSharded } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples, isSharded });
-  port.on('message', (order: ToData | 'fingerprint' | 'firstBatches') => {
+  port.on('message', (order: ToData | 'fingerprint' | 'firstBatches' | { kind: 'overlap'; specs: FeedSpec[] }) => {
     if (order === 'firstBatches')
       return void data.digestFirstBatches().then((digests) => post({ kind: 'firstBatches', digests }), failed);
     if (order === 'fingerprint')
       return void data.fingerprint().then((fingerprint) => post({ kind: 'fingerprint', fingerprint }), failed);
     stopRegistering();
+    if (order.kind === 'overlap')
+      return void data.overlap(order.specs).then((report) => post({ kind: 'overlap', report }), failed);
     const { kind, specs, shard, queue } = order;
     const batches = kind === 'training' ? data.training(specs, shard) : data.validationData(specs, shard);
     void writeBatches(queue, batches, failed);

@@ -2,7 +2,7 @@ import { fileURLToPath } from 'node:url';
 import '@tensorflow/tfjs-backend-cpu';
 import * as core from '@tensorflow/tfjs-core';
 import * as data from '@tensorflow/tfjs-data';
-import { derivedLineage, lineages } from './shuffled-cut.ts';
+import { derivedLineage, inspection, lineages } from './shuffled-cut.ts';
 import { chainOps } from './tfjs/chained-ops.ts';
 
 chainOps();
@@ -27,9 +27,11 @@ for (const name of 'batch concatenate filter map mapAsync prefetch repeat shuffl
 const shuffle = methods['shuffle']!;
 methods['shuffle'] = function (bufferSize, givenSeed, reshuffleEachIteration) {
   const shuffleAnew = shuffle.bind(this, bufferSize, givenSeed || String(Math.random()), reshuffleEachIteration);
-  if (reshuffleEachIteration !== false) return shuffleAnew();
-  // TensorFlow.js gives each iteration another order even so. Only the first iteration of a new dataset repeats.
-  return Object.assign(shuffleAnew(), { iterator: () => shuffleAnew().iterator() });
+  const shuffled = shuffleAnew();
+  const iterate = shuffled.iterator.bind(shuffled);
+  // TensorFlow.js gives each iteration another order in any case. Only the first iteration of a new dataset repeats.
+  const repeats = () => reshuffleEachIteration === false || inspection.getStore();
+  return Object.assign(shuffled, { iterator: () => (repeats() ? shuffleAnew().iterator() : iterate()) });
 };
 
 /** Copies the arrays of an element. `shuffle` and `batch` keep elements, and the program may refill its arrays. */
@@ -49,8 +51,8 @@ methods['map'] = function (transform) {
 
 const generator: typeof data.generator = <T extends core.TensorContainer>(
   open: Parameters<typeof data.generator<T>>[0],
-) =>
-  data.generator(async function* () {
+) => {
+  const dataset = data.generator(async function* () {
     const elements = await open();
     for (let next = await elements.next(); next.done !== true; next = await elements.next()) {
       // On the CPU, a tensor shares the array that it was made from.
@@ -61,6 +63,9 @@ const generator: typeof data.generator = <T extends core.TensorContainer>(
       yield copy as T;
     }
   });
+  lineages.set(dataset, { isGenerated: true });
+  return dataset;
+};
 
 /** Wraps `tf.data.csv`, which does not decode escapes such as `%20` in file URLs. */
 const csv: typeof data.csv = (source, settings) => {

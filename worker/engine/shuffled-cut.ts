@@ -1,3 +1,5 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+
 /** Says that a `tf.data` dataset is a part of a shuffled one, which `take` or `skip` has cut off. */
 export interface ShuffledCut {
   by: 'take' | 'skip';
@@ -9,12 +11,15 @@ export interface ShuffledCut {
 export interface Lineage {
   shuffled?: Pick<ShuffledCut, 'fixedOrder'>;
   cut?: ShuffledCut;
+  /** Whether the elements come from `tf.data.generator`, which may not yield them a second time. */
+  isGenerated?: boolean;
 }
 
 /** Filled by data-tf.ts. This module is separate, so that a reader of the map need not load TensorFlow.js. */
 export const lineages = new WeakMap<object, Lineage>();
 
-export const shuffledCutOf = (dataset: object): ShuffledCut | undefined => lineages.get(dataset)?.cut;
+/** Set while a check reads a dataset. Such a read does not change the order of later epochs. */
+export const inspection = new AsyncLocalStorage<true>();
 
 /** Returns the lineage of the result of the dataset method `method`, called with `args`. */
 export function derivedLineage(earlier: Lineage, method: string, args: readonly unknown[]): Lineage {
@@ -28,5 +33,5 @@ export function derivedLineage(earlier: Lineage, method: string, args: readonly 
   if (shuffled === undefined || (method !== 'take' && method !== 'skip')) return earlier;
   // A later `take` only shortens the part that `skip` has cut off.
   if (cut?.by === 'skip' || (cut !== undefined && method === 'take')) return earlier;
-  return { shuffled, cut: { by: method, ...shuffled } };
+  return { ...earlier, cut: { by: method, ...shuffled } };
 }

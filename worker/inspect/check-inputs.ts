@@ -4,6 +4,7 @@ import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSummary } from '../data/scope.ts';
+import type { OverlapReport } from '../data/validation-overlap.ts';
 import { adviceOnPath, ProgramError } from '../errors/program-error.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { isS3 } from '../io/storage/location.ts';
@@ -21,6 +22,8 @@ export interface InputCheck {
   data?: readonly DataSummary[];
   /** Describes a NaN or infinity in the data. If the job cannot tolerate such values, `checkInputs` throws instead. */
   nonFinite?: string;
+  /** Says how many validation samples are trained. If a random split has caused that, `checkInputs` throws instead. */
+  overlap?: string;
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
 }
@@ -32,6 +35,10 @@ export interface InputCheckRequest {
   places: WeightSourceContext;
   /** Whether `training.maxSkippedSteps` is set. */
   skipsSteps: boolean;
+  /** Whether the job trains a program of the user's. The built-in programs count their overlap by rows. */
+  countsOverlap: boolean;
+  /** Whether `checkpoint.resumeFrom` is set. */
+  resumes: boolean;
   /** Called before each field of the training program is checked, with the field's name, such as `data`. */
   onRunning: (part: string | undefined) => void;
 }
@@ -44,6 +51,7 @@ export async function checkInputs(
   const { program, context, data, onRunning } = request;
   let summaries: readonly DataSummary[] = [];
   let nonFinite: string | undefined;
+  let overlap: OverlapReport | undefined;
   onRunning('data');
   const noBatch = await unavailableReason(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
@@ -52,6 +60,7 @@ export async function checkInputs(
     summaries = opened.summaries;
     nonFinite = await opened.findNonFinite(specs, () => performance.now());
     if (training.validation === undefined) return;
+    if (request.countsOverlap) overlap = await opened.overlap(specs);
     const { graph, batchSize } = training.validation.evaluation;
     const batches = opened.validationData(feedSpecs(graph), { ...context, batchSize });
     const { done } = await batches.next();
@@ -59,6 +68,7 @@ export async function checkInputs(
     if (done) throw new ProgramError('badData', 'validation.data has no samples; return some, or remove validation');
     summaries = opened.summaries;
   });
+  if (overlap?.isLeak && !request.resumes) throw new ProgramError('badData', overlap.message);
   // Allow non-finite data if steps may be skipped, or if the loss is custom. A custom loss may mask NaN labels.
   if (nonFinite !== undefined && !request.skipsSteps && !needsExample(program.loss))
     throw new ProgramError('badBatch', `${nonFinite}; replace the value or remove the sample`);
@@ -67,6 +77,7 @@ export async function checkInputs(
     ...(await checkWeights(request, training, skipped)),
     ...(summaries.length > 0 && { data: summaries }),
     ...(nonFinite && { nonFinite }),
+    ...(overlap && { overlap: overlap.message }),
   };
 }
 

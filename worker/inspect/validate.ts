@@ -58,7 +58,12 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const folder = module === undefined ? programDirectory(run.env, run.cwd) : dirname(module);
   const places = { program: folder, earlier: earlierModelRequestOf(run) };
   const skipsSteps = Boolean(training.maxSkippedSteps);
-  const inputs = await checkInputs({ ...job, data, places, skipsSteps, onRunning: run.onRunning }, planned);
+  const countsOverlap = training.program.builtin === undefined && training.steps !== 0;
+  const resumes = run.job.spec.checkpoint.resumeFrom !== undefined;
+  const inputs = await checkInputs(
+    { ...job, data, places, skipsSteps, countsOverlap, resumes, onRunning: run.onRunning },
+    planned,
+  );
   run.onRunning(undefined);
   const warnings = [
     ...paddingWarnings(job.context, training.microBatchSize),
@@ -67,7 +72,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
       planned.optimizer.learningRate,
       data === undefined ? training.steps : totalSteps(training, data.samples),
     ),
-    ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
+    ...[inputs.nonFinite, inputs.overlap].filter((message) => message !== undefined),
     ...planned.ignoredSettings,
     ...exportWarnings(planned.model),
   ];

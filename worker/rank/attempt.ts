@@ -33,6 +33,8 @@ export interface Attempt extends Context, Resources {
   shardServices: DisposableStack;
   /** Set once the ranks have been asked to stop gracefully. The request may arrive during any phase. */
   stop?: Stop;
+  /** The failure of this rank's validation, which ends the attempt once the stop has saved a checkpoint. */
+  failureAfterStop?: WorkerError;
 }
 
 export function beginAttempt(context: Context, resources: Resources, compute: ComputeLink): Attempt {

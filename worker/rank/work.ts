@@ -241,10 +241,11 @@ async function train(
 }
 
 function stepEventHandler(
-  { log, telemetry, compute, retained, failure, validations, startupPlan }: Attempt,
+  attempt: Attempt,
   { member }: Group,
   { saver, shards, identity }: RendezvousResult,
 ): (event: StepEvent) => void {
+  const { log, telemetry, compute, retained, failure, validations, startupPlan } = attempt;
   return (event) => {
     // Ignore events after a failure. Once a rank is lost, other GPUs may briefly continue with partially reduced
     // gradients, and their results must not be checkpointed.
@@ -270,6 +271,9 @@ function stepEventHandler(
         return telemetry.generated(event);
       case 'validationReport':
         return member.reportValidation(event.measured);
+      case 'stopAndFail':
+        attempt.failureAfterStop = new WorkerError(event.failure);
+        return void member.requestStop();
       case 'memorySnapshot':
         telemetry.memorySnapshotTaken(event.position.step, event.pauseSeconds);
         return retained.snapshots?.commit({
@@ -308,8 +312,12 @@ async function finish(
   // After a requested stop, save at once, since the worker may be killed at any time. Only the end of the grace period
   // cancels this save. A peer's failure does not cancel it, because the state stays valid. After normal completion,
   // rank 0 saves only once all ranks have reported identical weights.
-  if (stopped) await Promise.race([save(), gracePeriodEnd]);
-  else if (shards !== undefined && !isFinished) {
+  if (stopped) {
+    await Promise.race([save(), gracePeriodEnd]);
+    // A failure ends the attempt of every rank, so it must wait until they have all saved.
+    await failure.race(member.allGather('stopped', ''));
+    if (attempt.failureAfterStop !== undefined) throw attempt.failureAfterStop;
+  } else if (shards !== undefined && !isFinished) {
     // With sharding, every rank must write its part of the checkpoint. So save here, because the save after
     // `member.done` below runs only on rank 0.
     const digests = await failure.race(shards.allGather('digest', weightsDigest));

@@ -91,6 +91,8 @@ export interface RunRequest {
   awaitStopDecision?: (step: number) => void;
   /** Returns the last step to run if a stop has been requested, and undefined otherwise. */
   stopAfter: () => number | undefined;
+  /** Asks all ranks to stop, and fails the attempt with `error` once they have saved a checkpoint. */
+  stopAndFail?: (error: Error) => void;
   /**
    * Submits this rank's validation metrics. Resolves to the outcome for all ranks, such as whether to stop early.
    * Resolves to undefined if the job stops first. If this callback is omitted, validation is skipped.

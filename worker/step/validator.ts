@@ -1,5 +1,8 @@
 import { setTimeout } from 'node:timers/promises';
 import { globalBatchSizeOf } from '../compile/build.ts';
+import { DataError } from '../errors/data-error.ts';
+import { GraphError } from '../errors/graph-error.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { hasStoppedEarly } from '../program/validation/early-stopping.ts';
 import { validationSchedule } from '../program/validation/schedule.ts';
 import { canDeferValidation } from './after-step.ts';
@@ -62,7 +65,7 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
     if (samples !== undefined) post({ kind: 'completions', step, samples });
   };
 
-  const run = async () => {
+  const validate = async () => {
     const step = trainer.completedSteps;
     const isStopping = () => canDeferValidation(step, job) && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
@@ -79,12 +82,26 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
     if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.copyState() });
     if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
   };
+  const cancel = () => evaluator.serveAllGathers(() => true);
+  // A fault of the validation data leaves the weights intact. The ranks then stop as for SIGTERM, with a checkpoint.
+  const run = async () => {
+    try {
+      await validate();
+    } catch (error) {
+      const isOfProgram = error instanceof ProgramError || error instanceof DataError || error instanceof GraphError;
+      if (!isOfProgram || !job.stopAndFail || !canDeferValidation(trainer.completedSteps, job)) throw error;
+      job.stopAndFail(error);
+      while (stopAfter() === undefined) await setTimeout(stopPollMs);
+      await cancel();
+      trainer.stop();
+    }
+  };
   const begin = async () => {
     await evaluator.begin();
     const isScheduled = state.step > 0 ? isDue(state.step) : options.onStart;
     // Other data or another batch size moves the validations by epochs, so the step of an early stop may no longer be
     // due. Repeating its validation stops the job again, and gives the job its final metrics.
-    if (isScheduled || hasStoppedEarly(state.earlyStopping, state.step, validation.monitor)) await run();
+    if (isScheduled || hasStoppedEarly(state.earlyStopping, state.step, validation.monitor)) await validate();
   };
-  return { begin, isDue, run, cancel: () => evaluator.serveAllGathers(() => true), close: () => evaluator.close() };
+  return { begin, isDue, run, cancel, close: () => evaluator.close() };
 }

@@ -10,13 +10,19 @@ import type { SkippedSample } from '../sample-error.ts';
 import type { BatchIndices, DataPart } from '../samples.ts';
 import type { DataScope } from '../scope.ts';
 import type { ShardedBatch } from '../shards/sharded-dataset.ts';
-import type { ValidationDraw } from '../validation-leaks.ts';
 import { type Chunk, loadChunk } from './chunk.ts';
 import { type LoaderLimits, threadsToAdd } from './sizing.ts';
 
 export interface PoolOptions {
   request: OpenRequest;
   limits: LoaderLimits;
+}
+
+/** Which random numbers `validation.data` gets: those of `data`, or its own. */
+export interface ValidationDraw {
+  stream: 'data' | 'validation';
+  /** The calls that have drawn numbers. Each loader thread repeats them, since they may shuffle an array in place. */
+  calls: ValidationDraw['stream'][];
 }
 
 interface Dispatch {
@@ -39,11 +45,12 @@ const threadOverheadBytes = 192 << 20;
  */
 export class LoaderPool {
   readonly cores: number;
+  /** Set it before the first batch. */
+  validationDraw: ValidationDraw = { calls: [], stream: 'data' };
   readonly #scope: DataScope;
   /** Undefined if no threads may be started. */
   #options: PoolOptions | undefined;
   #threads: LoaderThread[] = [];
-  #validationStream: ValidationDraw['stream'] = 'data';
   #interval = this.#newInterval();
   #dispatched: Promise<Dispatch> = Promise.resolve({});
   #responded = Promise.withResolvers<void>();
@@ -52,13 +59,6 @@ export class LoaderPool {
     this.#scope = scope;
     this.#options = options;
     this.cores = Math.max(options?.limits.cores ?? 1, options?.limits.threads ?? 1);
-  }
-
-  /** Call it before the first validation. */
-  setValidationDraw({ stream, isRepeatable }: ValidationDraw): void {
-    this.#validationStream = stream;
-    // Another thread would call `validation.data` once, and so get another order than this thread has.
-    if (!isRepeatable) this.#stopThreads();
   }
 
   async load(dataset: IndexedDataset, chunk: Chunk): Promise<PreparedBatch> {
@@ -149,9 +149,8 @@ export class LoaderPool {
     thread.parts.set(part, 'opening');
     const shared = new Map<string, unknown>();
     for (const [key, value] of this.#scope.shared) shared.set(key, await value);
-    const stream = part === 'data' ? 'data' : this.#validationStream;
     const { classes } = this.#scope;
-    const { error } = await thread.call({ kind: 'open', part, numSamples, stream, shared, classes });
+    const { error } = await thread.call({ kind: 'open', part, numSamples, draw: this.validationDraw, shared, classes });
     if (error === undefined) thread.parts.set(part, 'open');
     else this.#disable(error);
   }
@@ -164,10 +163,6 @@ export class LoaderPool {
   #disable(reason: string): void {
     if (this.#options === undefined) return;
     this.#scope.warn(`data is loaded on a single thread, because a loader thread failed: ${reason}`);
-    this.#stopThreads();
-  }
-
-  #stopThreads(): void {
     this.#options = undefined;
     for (const thread of this.#threads.splice(0)) void thread.worker.terminate();
   }
@@ -175,8 +170,7 @@ export class LoaderPool {
 
 /** A request to a loader thread. A dataset must be opened with `open` before its first chunk is loaded. */
 export type LoaderRequest =
-  | ({ kind: 'open'; part: DataPart; numSamples: number } & Pick<ValidationDraw, 'stream'> &
-      Pick<DataScope, 'shared' | 'classes'>)
+  | ({ kind: 'open'; part: DataPart; numSamples: number; draw: ValidationDraw } & Pick<DataScope, 'shared' | 'classes'>)
   | { kind: 'load'; chunk: Chunk };
 
 export interface LoaderResponse {

@@ -20,7 +20,7 @@ const { program: source, directory, rawParameters, context } = workerData as Ope
 const program = await loadProgram(source, directory, context.seed);
 const parameters = parseParameters(program, rawParameters);
 const datasets = new Map<DataPart, IndexedDataset>();
-let training: Promise<Dataset | undefined> | undefined;
+let opened: Promise<Record<'training' | 'validation', Dataset | undefined>> | undefined;
 
 async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   if (request.kind === 'load') {
@@ -28,17 +28,22 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
     const skip = ({ file, position, message }: SkippedSample) => void skipped.push({ file, position, message });
     return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
-  const { part, numSamples, stream, shared, classes } = request;
+  const { part, numSamples, draw, shared, classes } = request;
   // Opening the dataset may skip bad samples. Do not report those samples here, because the main data thread has opened
   // the same dataset and has already reported them.
-  const call = async (owner: typeof program | typeof program.validation, numbers: typeof stream) => {
+  const call = async (owner: typeof program | typeof program.validation, numbers: typeof draw.stream) => {
     const open = () => owner?.data(dataContextOf({ ...context, parameters }));
     const scope = { ...createScope(Infinity), shared, classes };
     return (await withScope(scope, () => withMathRandom(context.seed, numbers, open))).value;
   };
   // As on the main data thread, `data` runs first, because `validation.data` may use what it has computed.
-  training ??= call(program, 'data');
-  const dataset = await training.then((opened) => (part === 'data' ? opened : call(program.validation, stream)));
+  const openBoth = async () => {
+    const training = await call(program, 'data');
+    const drawn = await Array.fromAsync(draw.calls, (stream) => call(program.validation, stream));
+    return { training, validation: drawn[draw.calls.indexOf(draw.stream)] };
+  };
+  const { training, validation } = await (opened ??= openBoth());
+  const dataset = part === 'data' ? training : (validation ?? (await call(program.validation, draw.stream)));
   if (dataset?.numSamples !== numSamples)
     return { error: `${part} returned ${numSamples} samples first, and then ${dataset?.numSamples}` };
   datasets.set(part, dataset as IndexedDataset);

@@ -108,6 +108,8 @@ export type FromCompute =
   | { kind: 'firstBatches'; digests: string[] }
   /** Sent before the first step of a job with several ranks. See CollectiveMeter. */
   | { kind: 'collectives'; submissions: Uint32Array }
+  /** See `RunRequest.stopAndFail`. */
+  | { kind: 'stopAndFail'; failure: ComputeFailure }
   | TrainingEvent
   | Finished
   | ComputeFailure;

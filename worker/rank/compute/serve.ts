@@ -26,14 +26,17 @@ import { stateLayout } from '../../compile/initial-state.ts';
 import { warmupWarnings } from '../../compile/optimizer/learning-rate.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
+import { feedSpecs } from '../../data/batch.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { epochsMessages, totalSteps } from '../../data/epochs.ts';
 import { learningWarnings } from '../../data/learning-warnings.ts';
+import type { OverlapReport } from '../../data/validation-overlap.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
 import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
 import { describeAccount } from '../../engine/device-memory.ts';
 import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { HostTensor, StateTensor } from '../../graph/saved-model.ts';
 import { throttled } from '../../io/progress.ts';
@@ -110,6 +113,7 @@ class Compute {
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   #base: BaseWeights | undefined;
   #data: Promise<DataThread> | undefined;
+  #overlap: OverlapReport | undefined;
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
@@ -226,6 +230,9 @@ class Compute {
       this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
     if (fingerprint?.paddingProblem !== undefined && config.training.program.builtin === undefined)
       this.#post({ kind: 'warning', reason: 'PaddedIterator', message: fingerprint.paddingProblem });
+    // The built-in programs count their overlap by rows.
+    if (compiled.validation && training.program.builtin === undefined && !onlyEvaluates(config))
+      this.#overlap = await data?.overlap(feedSpecs(compiled.graph));
     const summaries = fingerprint?.summaries ?? [];
     const split = fingerprint?.split;
     if (split?.warning !== undefined) this.#post({ kind: 'warning', reason: 'SplitAdjusted', message: split.warning });
@@ -311,6 +318,10 @@ class Compute {
 
   async #start({ state, allReduce, stopGate }: Start): Promise<void> {
     const { training, config } = this.#requireBuilt();
+    const overlap = this.#overlap;
+    if (overlap?.isLeak && state.step === 0) throw new ProgramError('badData', overlap.message);
+    if (overlap && config.rank === 0)
+      this.#post({ kind: 'warning', reason: 'ValidationOverlap', message: overlap.message });
     const steps = totalSteps(config.training, training.data.samples, state);
     this.#built = { training, config, steps };
     this.#stepsDone = state.step;
@@ -346,6 +357,8 @@ class Compute {
       post: (message) => this.#post(message),
       awaitStopDecision: (step) => passStopGate(stopGate, step),
       stopAfter: () => lastStepOf(stopGate),
+      stopAndFail: (error) =>
+        this.#post({ kind: 'stopAndFail', failure: failureOf(error, this.#stepsDone, this.#module) }),
       reportValidation: (measured) => this.#requestDecision(measured),
     });
     this.#post(finished);
