@@ -1,8 +1,8 @@
 import { type Tensor, tf } from '../engine/tf.ts';
-import type { Call, LayerCall, Tensors } from '../engine/tfjs/layers/call.ts';
+import type { Call, Tensors } from '../engine/tfjs/layers/call.ts';
 import type { CallHandler } from '../engine/tfjs/layers/layer-calls.ts';
 import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
-import { callNormalization, isNormalization } from '../engine/tfjs/layers/normalization-call.ts';
+import { isNormalization } from '../engine/tfjs/layers/normalization-call.ts';
 import { activityRegularizerOf } from '../engine/tfjs/patched-layers.ts';
 import { GraphError, missingOp } from '../errors/graph-error.ts';
 import { callWithGelu } from './gradients/gelu.ts';
@@ -14,16 +14,15 @@ const advice: Readonly<Record<string, string>> = {
   SeparableConv2D: "write dataFormat: 'channelsLast', or useBias: false",
 };
 
-/** What a trace does around each call of a layer: it uses Hayate's version of the layer, and names it in errors. */
+/** What a trace does around each call of a layer: it adds the layer's penalty, and names the layer in errors. */
 export function layerHandler({ nodes }: LayerTree): CallHandler {
   const paths = new Map(nodes.map(({ layer, path }) => [layer, path]));
-  const frozen = new Set(nodes.filter(({ isFrozen }) => isFrozen).map(({ layer }) => layer));
   return (call, next) => {
     const { layer } = call;
     if (layer instanceof tf.LayersModel) return next(call.inputs, call.options);
     try {
       forgetDropoutMasks(layer);
-      const outputs = requireSync(compute({ ...call, isFrozen: call.isFrozen || frozen.has(layer) }, next));
+      const outputs = requireSync(next(call.inputs, call.options));
       addActivityPenalty(layer, outputs);
       return outputs;
     } catch (thrown) {
@@ -36,9 +35,10 @@ export function layerHandler({ nodes }: LayerTree): CallHandler {
   };
 }
 
-function compute(call: LayerCall, next: Call): Tensors {
-  if (isNormalization(call.layer)) return callNormalization(call, fasterNormalization(call.layer, next));
-  return callWithGelu(call, next);
+/** The kernels that a trace uses in place of those of TensorFlow.js. */
+export function fasterCall(layer: Layer, stock: Call): Call {
+  if (isNormalization(layer)) return fasterNormalization(layer, stock);
+  return (inputs, options) => callWithGelu({ layer, inputs, options }, stock);
 }
 
 interface Cell {

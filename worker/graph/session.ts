@@ -14,7 +14,7 @@ import { indexing } from './gradients/indexing.ts';
 import { ops3d } from './gradients/ops-3d.ts';
 import { decompose, fixCustomGrad } from './gradients/rule.ts';
 import { workarounds } from './gradients/workarounds.ts';
-import { layerHandler } from './layer-handler.ts';
+import { fasterCall, layerHandler } from './layer-handler.ts';
 import { asWeight, type Weight } from './layers.ts';
 import { withOutputMasks } from './loss/masks.ts';
 import { collectAddedLosses } from './loss/penalties.ts';
@@ -101,7 +101,7 @@ export function forward<T>(session: Session, body: () => T, { isPlain = false } 
   using _kernels = decompose(decompositions);
   engine.startTape();
   try {
-    const result = backend.record(recording, () => withTracer({ handle, isPlain }, body));
+    const result = backend.record(recording, () => withTracer({ handle, faster: fasterCall, isPlain }, body));
     return { result, tape: engine.state.activeTape };
   } finally {
     engine.endTape();

@@ -14,6 +14,4 @@ export interface LayerCall {
   layer: layers.Layer;
   inputs: Tensors;
   options: CallOptions;
-  /** Whether the layer or one of its callers has `trainable: false`. */
-  isFrozen: boolean;
 }

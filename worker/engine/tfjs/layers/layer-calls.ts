@@ -31,6 +31,8 @@ export type CallHandler = (call: LayerCall, next: Call) => Tensors;
 
 export interface Tracer {
   handle: CallHandler;
+  /** Returns a version of a layer's own `call` with faster kernels, or `stock` itself. */
+  faster?: (layer: Layer, stock: Call) => Call;
   /** Whether layers get the options of plain TensorFlow.js, and not those of Keras. */
   isPlain?: boolean;
 }
@@ -66,8 +68,11 @@ export function hookLayer(layer: Layer): void {
   hooked.add(layer);
   const stock: Call = layer.call.bind(layer);
   layer.call = (inputs, options: CallOptions | undefined) => {
-    if (!tracer?.isPlain) return callAsKeras(layer, stock, inputs, options ?? {});
-    return tracer.handle({ layer, inputs, options: options as CallOptions, isFrozen: false }, stock);
+    const own = tracer?.faster?.(layer, stock) ?? stock;
+    if (!tracer?.isPlain) return callAsKeras(layer, own, inputs, options ?? {});
+    // Plain TensorFlow.js cannot run some normalizations at all. `needsReshaping` knows those.
+    const next = isNormalization(layer) ? computationOf(layer, own, !layer.trainable) : own;
+    return tracer.handle({ layer, inputs, options: options as CallOptions }, next);
   };
 }
 
@@ -85,7 +90,7 @@ function callAsKeras(layer: Layer, stock: Call, given: Tensors, { mask: givenMas
   const run = () => {
     frames.push({ layer, training, mask: kerasMaskOf(x), isFrozen });
     try {
-      const result = tracer ? tracer.handle({ layer, inputs, options, isFrozen }, next) : next(inputs, options);
+      const result = tracer ? tracer.handle({ layer, inputs, options }, next) : next(inputs, options);
       // A layer may return its input, whose mask must stay as it is for other layers.
       const distinct = (output: Tensor) => (list.includes(output) ? withMask(output, kerasMaskOf(output)) : output);
       return Array.isArray(result) ? result.map(distinct) : distinct(result);
@@ -108,11 +113,14 @@ function maskedInput(x: Tensor, given: CallOptions['mask'], caller: Frame | unde
   return { x, mask: given === caller?.mask ? own : given };
 }
 
-/** Returns the layer's `call`, with the changes that make it compute what Keras does. */
+/**
+ * Returns the layer's `call`, with the changes that make it compute what Keras does.
+ * @param isFrozen whether the layer or a caller has `trainable: false`. A normalization then keeps its statistics.
+ */
 function computationOf(layer: Layer, stock: Call, isFrozen: boolean): Call {
   if (layer instanceof LayersModel) return (inputs) => runModel(layer, [inputs].flat());
   if (isNormalization(layer))
-    return (inputs, options) => callNormalization({ layer, inputs, options, isFrozen }, stock);
+    return (inputs, options) => callNormalization({ layer, inputs, options: isFrozen ? {} : options }, stock);
   const masked = maskedCalls[layer.getClassName()];
   if (masked === undefined) return stock;
   return (inputs, { mask, ...options }) => {

@@ -29,10 +29,9 @@ export const isNormalization = (layer: Layer) => /^(Batch|Layer)Normalization$/.
  * - If `scale` or `center` is false, tf.layers reads a gamma or beta that it never created. This supplies 1 or 0.
  * - Inputs with more than four axes, or with a batch normalization axis other than the last, are reshaped to 2D.
  *
- * As in Keras, a frozen batch normalization uses its moving statistics and does not update them, and the statistics of
- * a batch leave out the positions that a mask hides.
+ * As in Keras, the statistics of a batch leave out the positions that a mask hides.
  */
-export function callNormalization({ layer, inputs, options, isFrozen }: LayerCall, next: Call): Tensors {
+export function callNormalization({ layer, inputs, options }: LayerCall, next: Call): Tensors {
   const normalization = layer as unknown as Normalization;
   const [x] = [inputs].flat() as [Tensor];
   const axes = [normalization.axis].flat().map((each) => (each < 0 ? each + x.rank : each));
@@ -43,7 +42,7 @@ export function callNormalization({ layer, inputs, options, isFrozen }: LayerCal
     scale: true,
     center: true,
   };
-  const training = options.training === true && !isFrozen;
+  const training = options.training === true;
   const isBatch = layer.getClassName() === 'BatchNormalization';
   const [axis = 0, ...others] = axes;
   const isLast = axis === x.rank - 1;
