@@ -87,7 +87,7 @@ describe('the head of a model', () => {
     }
   });
 
-  it('is added to any decoder, unless its architecture changes the outputs', () => {
+  it('is added to any decoder, whose architecture must not change the outputs', () => {
     const config = {
       model_type: 'own',
       vocab_size: 8,
@@ -112,8 +112,13 @@ describe('the head of a model', () => {
           return { inputs, outputs: applyLayers(outputs, nn.multiplyBy(2)) };
         },
       });
+      for (const options of [{}, { labels: ['a', 'b'] }])
+        assert.throws(() => shapeOf(options), /makes its own outputs.*task.withHead.*afterHead/);
+      defineArchitecture({
+        ...own,
+        build: (nn, settings, task) => decoder(nn, settings, task, { afterHead: [nn.multiplyBy(2)] }),
+      });
       assert.deepEqual(shapeOf({}), [null, 5, 8]);
-      assert.throws(() => shapeOf({ labels: ['a', 'b'] }), /makes its own outputs.*task.withHead/);
     } finally {
       architectures.delete('own');
     }

@@ -64,15 +64,14 @@ interface Pooling {
 }
 
 /**
- * Runs an architecture's `build`. An architecture may also make its heads by itself, and then has only the heads that
- * its `classes` name.
- * @throws ProgramError if the architecture cannot have `head`
+ * Runs an architecture's `build`.
+ * @throws ProgramError if the architecture cannot have `head`, or does not return it
  */
 export function buildWithHead(
   nn: Modules,
   config: ParsedConfig,
   head: Head,
-  task: Omit<Task, 'withHead' | 'numLabels'>,
+  task: Omit<Task, 'withHead'>,
   pooling: Pooling,
 ) {
   const { name, architecture, settings } = config;
@@ -90,13 +89,10 @@ export function buildWithHead(
     sharedOutputs = applyLayers(backbone.hiddenStates, ...modules);
     return { inputs: backbone.inputs, outputs: sharedOutputs };
   };
-  const built = architecture.build(nn, settings, { ...task, numLabels: head.labels?.length, withHead });
-  const isPackedClassifier = head.kind === 'classifier' && pooling.positions !== undefined;
-  const mayBeOwn =
-    head.kind === 'languageModel' || (head.className === architecture.classes.classifier && !isPackedClassifier);
-  if (mayBeOwn || built.outputs === sharedOutputs) return built;
-  const problem = `the architecture ${architecture.modelType} makes its own outputs, and so cannot be a ${head.className}`;
-  throw modelError(name, `${problem}; return the result of decoder or task.withHead from its build`);
+  const built = architecture.build(nn, settings, { ...task, withHead });
+  if (built.outputs === sharedOutputs) return built;
+  const advice = 'return the result of decoder or task.withHead from its build, and change the logits in afterHead';
+  throw modelError(name, `the architecture ${architecture.modelType} makes its own outputs; ${advice}`);
 }
 
 function lastTokenHead(nn: Modules, model: string, ids: SymbolicTensor, numLabels: number, pooling: Pooling) {

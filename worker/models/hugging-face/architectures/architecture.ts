@@ -20,8 +20,6 @@ export interface Backbone {
 export interface Task {
   /** Returns the number of tokens per sample. Throws ProgramError if that number is unset or above `maxLength`. */
   sequenceLength: (maxLength: number) => number;
-  /** The number of classes of a classifier. Undefined for a language model. */
-  numLabels: number | undefined;
   /** The module path of a decoder's embedding and layers: `model`, or `model.language_model` if multimodal. */
   backbone: string;
   /** Adds the head that the job asks for, which may be none. `build` returns the result, as `decoder` does. */
@@ -61,7 +59,7 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   hasNormalizedEmbedding?: boolean;
   /** Converts a parameter's name to its key in model.safetensors. Needed only if the name and the key differ. */
   savedKey?: (name: string) => string;
-  /** Connects the inputs to the logits. Only weights that `nn` creates are loaded and exported. */
+  /** Returns the result of `decoder` or `task.withHead`. Only weights that `nn` creates are loaded and exported. */
   build(
     nn: Modules,
     config: z.output<Schema>,
