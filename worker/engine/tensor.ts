@@ -61,6 +61,3 @@ export function allFinite(values: ArrayLike<number>): boolean {
   for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
   return true;
 }
-
-/** Arrays that are never modified. Tracing compares these arrays by identity instead of element by element. */
-export const immutableData = new WeakSet<HostData>();

@@ -1,7 +1,8 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
 import { type KernelAttrs, mapInputs } from '../engine/kernel-call.ts';
 import { dequantizingKernels, packedWords, type QuantizedMatrix } from '../engine/quantized-matrix.ts';
-import { bytesOf, type DType, type HostData, hostArrays, immutableData } from '../engine/tensor.ts';
+import { bytesOf, type DType, type HostData, hostArrays } from '../engine/tensor.ts';
+import { immutableData } from '../engine/tfjs/layers/rotary.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
 import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';

@@ -1,6 +1,3 @@
-import type { ElementType } from '../../computation.ts';
-import type { DeviceMemory, Diagnostics } from '../../engine.ts';
-
 export interface GpuProperties {
   name: string;
   computeCapability: number;
@@ -46,7 +43,11 @@ export interface XlaAddon {
 }
 
 /** See xla/addon/pjrt/client.h. The timing methods, such as `mark`, and the memory statistics work only on a GPU. */
-export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'resetPeak'> {
+export interface NativeClient {
+  mark(): number;
+  between(from: number, to: number): number;
+  clearMarks(): void;
+  resetPeak(): void;
   readonly allReduce: NativeAllReduce;
   startCompile(text: string, options: Uint8Array): number;
   isCompiled(id: number): boolean;
@@ -59,8 +60,8 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   /** Runs an executable and returns the buffer id of its first output. The outputs have consecutive ids. */
   execute(executable: number, parameters: Float64Array): number;
   synchronize(): void;
-  upload(data: Uint8Array, type: ElementType, shape: readonly number[]): number;
-  view(address: number, type: ElementType, shape: readonly number[]): number;
+  upload(data: Uint8Array, elementType: string, shape: readonly number[]): number;
+  view(address: number, elementType: string, shape: readonly number[]): number;
   download(buffer: number, target: Uint8Array): number;
   readRange(buffer: number, offsetBytes: number, target: Uint8Array): void;
   writeRange(buffer: number, offsetBytes: number, data: Uint8Array): void;
@@ -75,7 +76,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   beginStall(): void;
   endStall(cause: number): void;
   stalledMs(cause: number): number;
-  memory(): Omit<DeviceMemory, 'free'>;
+  memory(): Record<'inUse' | 'peak' | 'limit' | 'largest' | 'reserved', number>;
   pin(memory: Uint8Array): void;
   dispose(): void;
 }

@@ -1,5 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
-import { immutableData } from '../../tensor.ts';
+
+/** The tables of sines and cosines. They never change, so tracing need not copy them. */
+export const immutableData = new WeakSet<object>();
 
 /**
  * The settings of rotary embeddings. Give either `theta` (Hugging Face's `rope_theta`) or `frequencies` (`inv_freq`, in
