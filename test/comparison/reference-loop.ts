@@ -1,6 +1,6 @@
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { layerTree } from '../../worker/engine/tfjs/layers/layer-tree.ts';
 import { weightOrigins } from '../../worker/graph/named-weights.ts';
+import { layerTree } from '../../worker/layers/layer-tree.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { referenceOptimizer, type Updated } from './reference-optimizer.ts';
 import { allSteps, type Outcome } from './train.ts';

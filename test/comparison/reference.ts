@@ -1,12 +1,12 @@
 import type { CompiledTraining } from '../../worker/compile/build.ts';
 import { override } from '../../worker/engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { layerTree } from '../../worker/engine/tfjs/layers/layer-tree.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { regularized } from '../../worker/graph/loss/penalties.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { sampleInto } from '../../worker/graph/random-input.ts';
 import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
+import { layerTree } from '../../worker/layers/layer-tree.ts';
 import type { Batch } from '../../worker/program/define.ts';
 import { inDoublePrecision } from './double-precision.ts';
 import { withMaxPool3dGradFix } from './max-pool-3d-grad.ts';

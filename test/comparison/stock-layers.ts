@@ -1,5 +1,5 @@
 import type { LayersModel, Tensor } from '../../worker/engine/tf.ts';
-import { type CallHandler, withTracer } from '../../worker/engine/tfjs/layers/layer-calls.ts';
+import { type CallHandler, withTracer } from '../../worker/layers/layer-calls.ts';
 
 const handle: CallHandler = ({ inputs, options }, next) => next(inputs, options);
 

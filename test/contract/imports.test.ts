@@ -52,6 +52,7 @@ const workerLayers = [
   'errors',
   'io',
   'communication',
+  'layers',
   'engine',
   'program',
   'graph',
@@ -135,11 +136,21 @@ describe('import rules', () => {
     );
   });
 
-  it('lets only the engine import TensorFlow.js', () => {
+  it('lets only the layers and the engine import TensorFlow.js', () => {
     assert.deepEqual(
       offenders(
-        (s) => !s.file.startsWith('worker/engine/'),
+        (s) => !/^worker\/(layers|engine)\//.test(s.file),
         (t) => t.startsWith('@tensorflow/'),
+      ),
+      [],
+    );
+  });
+
+  it('lets the public layers import only TensorFlow.js', () => {
+    assert.deepEqual(
+      offenders(
+        (s) => s.file.startsWith('worker/layers/'),
+        (t) => !/^(worker\/layers|@tensorflow)\//.test(t),
       ),
       [],
     );

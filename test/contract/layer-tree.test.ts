@@ -17,7 +17,7 @@ describe("A model's layers", () => {
   it('are walked only by the layer tree', () => {
     const walk = /of (?!tf)\w+\.layers\b|(?<!tf|config)\.layers\.(map|flatMap|filter|find|forEach|every)\(/;
     // weight-names.ts reads the topology of a file, for which there is no model.
-    assert.deepEqual(filesWith('{engine,graph,compile,builtin}', walk), ['layer-tree.ts', 'weight-names.ts']);
+    assert.deepEqual(filesWith('{layers,engine,graph,compile,builtin}', walk), ['layer-tree.ts', 'weight-names.ts']);
   });
 
   // patched-layers.ts corrects a class, and not a layer of a model.

@@ -1,5 +1,5 @@
-import { layerTree } from '../engine/tfjs/layers/layer-tree.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
+import { layerTree } from '../layers/layer-tree.ts';
 import type { TrainingProgram } from '../program/define.ts';
 
 /**

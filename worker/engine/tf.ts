@@ -3,7 +3,7 @@ import * as core from '@tensorflow/tfjs-core';
 import * as layers from '@tensorflow/tfjs-layers';
 import { chainOps } from './tfjs/chained-ops.ts';
 import { checkedLayers } from './tfjs/checked-layers.ts';
-import './tfjs/layers/register.ts';
+import '../layers/register.ts';
 import { loadLayersModel } from './tfjs/model-files.ts';
 import { patchLayers } from './tfjs/patched-layers.ts';
 import { patchedOps } from './tfjs/patched-ops.ts';

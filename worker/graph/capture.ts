@@ -1,9 +1,9 @@
 import type { CaptureBackend } from '../engine/capture/capture-backend.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type Tensor, tf } from '../engine/tf.ts';
-import { withDecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
 import { GraphError } from '../errors/graph-error.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
+import { withDecodingCache } from '../layers/decoding-cache.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
 import { paddingObstacle, sampleDependence } from './batch-dependence.ts';

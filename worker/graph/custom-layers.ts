@@ -1,5 +1,5 @@
 import { tf } from '../engine/tf.ts';
-import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import type { LayerTree } from '../layers/layer-tree.ts';
 
 /** The classes of tf.layers and of Hayate. They are registered when this module loads, before any program runs. */
 const knownClasses = new Set<unknown>(

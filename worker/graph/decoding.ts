@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../engine/tf.ts';
-import type { DecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
-import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import type { DecodingCache } from '../layers/decoding-cache.ts';
+import type { LayerTree } from '../layers/layer-tree.ts';
 import type { Feed, Graph, ValueId } from './graph.ts';
 import type { Recording } from './recording.ts';
 

@@ -4,7 +4,7 @@ import { packedWords } from '../engine/quantized-matrix.ts';
 import { tf } from '../engine/tf.ts';
 import { hasDefaultGates } from '../engine/tfjs/checked-layers.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
-import type { LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
+import type { LayerTree, PlacedWeight } from '../layers/layer-tree.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { initialWeightsSource, withNewWeights, withProblemTypeOf } from '../program/pretrained.ts';
 import { isCustom } from './custom-layers.ts';

@@ -1,10 +1,10 @@
 import { type Tensor, tf } from '../engine/tf.ts';
-import type { Call, Tensors } from '../engine/tfjs/layers/call.ts';
-import type { CallHandler } from '../engine/tfjs/layers/layer-calls.ts';
-import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
-import { isNormalization } from '../engine/tfjs/layers/normalization-call.ts';
 import { activityRegularizerOf } from '../engine/tfjs/patched-layers.ts';
 import { GraphError, missingOp } from '../errors/graph-error.ts';
+import type { Call, Tensors } from '../layers/call.ts';
+import type { CallHandler } from '../layers/layer-calls.ts';
+import type { LayerTree } from '../layers/layer-tree.ts';
+import { isNormalization } from '../layers/normalization-call.ts';
 import { callWithGelu } from './gradients/gelu.ts';
 import { fasterNormalization } from './gradients/normalization.ts';
 import type { Layer } from './layers.ts';

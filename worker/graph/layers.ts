@@ -1,8 +1,8 @@
 import { override } from '../engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.ts';
-import type { LayerNode, LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
-import { wiredOptions } from '../engine/tfjs/layers/run-model.ts';
 import { GraphError } from '../errors/graph-error.ts';
+import type { LayerNode, LayerTree } from '../layers/layer-tree.ts';
+import { wiredOptions } from '../layers/run-model.ts';
 import { isCustom } from './custom-layers.ts';
 import type { Recording } from './recording.ts';
 

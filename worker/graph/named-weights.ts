@@ -1,6 +1,6 @@
 import { tf } from '../engine/tf.ts';
-import type { LayerNode, LayerTree, PlacedWeight } from '../engine/tfjs/layers/layer-tree.ts';
 import { GraphError } from '../errors/graph-error.ts';
+import type { LayerNode, LayerTree, PlacedWeight } from '../layers/layer-tree.ts';
 import { quantizedMatrices } from '../program/pretrained.ts';
 import { asWeight, type Layer } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';

@@ -2,11 +2,11 @@ import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend
 import { type KernelAttrs, mapInputs } from '../engine/kernel-call.ts';
 import { dequantizingKernels, packedWords, type QuantizedMatrix } from '../engine/quantized-matrix.ts';
 import { bytesOf, type DType, type HostData, hostArrays } from '../engine/tensor.ts';
-import { immutableData } from '../engine/tfjs/layers/rotary.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
 import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import { GraphError } from '../errors/graph-error.ts';
+import { immutableData } from '../layers/rotary.ts';
 import { type Constant, inputsOf, type Node, type Role, rootOf, type Value, type ValueId } from './graph.ts';
 
 type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;

@@ -1,4 +1,4 @@
-import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
+import type { LayerTree } from '../layers/layer-tree.ts';
 import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import type { Layer } from './layers.ts';
 import { referenceName } from './weight-names.ts';

@@ -2,10 +2,10 @@ import { type CaptureBackend, captureBackend } from '../engine/capture/capture-b
 import { override } from '../engine/override.ts';
 import { generator } from '../engine/random.ts';
 import { type Tensor, tf, type Variable } from '../engine/tf.ts';
-import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
-import { type CallHandler, hookLayer, withTracer } from '../engine/tfjs/layers/layer-calls.ts';
-import type { LayerTree } from '../engine/tfjs/layers/layer-tree.ts';
 import { asGraphError } from '../errors/graph-error.ts';
+import { type FusedAttention, withFusedAttention } from '../layers/dot-product-attention.ts';
+import { type CallHandler, hookLayer, withTracer } from '../layers/layer-calls.ts';
+import type { LayerTree } from '../layers/layer-tree.ts';
 import { describeModel } from './describe-model.ts';
 import { attentionKernel } from './gradients/attention.ts';
 import type { TapeNode } from './gradients/differentiate.ts';

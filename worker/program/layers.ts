@@ -2,23 +2,20 @@ import { createRequire } from 'node:module';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { LayersModel, SymbolicTensor as TfSymbolicTensor } from '../engine/tf.ts';
-import type { CausalAttentionOptions } from '../engine/tfjs/layers/causal-attention.ts';
-import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
-import type { GatedDeltaRuleOptions } from '../engine/tfjs/layers/gated-delta-rule.ts';
-import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
-import type { Mamba2Options } from '../engine/tfjs/layers/mamba2.ts';
-import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
-import type { LastTokenPoolingOptions, PaddedTokensOptions } from '../engine/tfjs/layers/padded-tokens.ts';
-import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
-import type * as registered from '../engine/tfjs/layers/register.ts';
-import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
-import type { RoutedExpertsOptions, RoutingOptions } from '../engine/tfjs/layers/routed-experts.ts';
-import type { SplitOptions } from '../engine/tfjs/layers/split.ts';
-import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
-import type {
-  TrainableTokensEmbeddingOptions,
-  TrainableTokensHeadOptions,
-} from '../engine/tfjs/layers/trainable-tokens.ts';
+import type { CausalAttentionOptions } from '../layers/causal-attention.ts';
+import type { LayerOptions } from '../layers/configured-layer.ts';
+import type { GatedDeltaRuleOptions } from '../layers/gated-delta-rule.ts';
+import type { LoraDenseOptions, LoraEmbeddingOptions } from '../layers/lora.ts';
+import type { Mamba2Options } from '../layers/mamba2.ts';
+import type { MultiHeadAttentionOptions } from '../layers/multi-head-attention.ts';
+import type { LastTokenPoolingOptions, PaddedTokensOptions } from '../layers/padded-tokens.ts';
+import type { PositionEmbeddingOptions } from '../layers/position-embedding.ts';
+import type * as registered from '../layers/register.ts';
+import type { RmsNormalizationOptions } from '../layers/rms-normalization.ts';
+import type { RoutedExpertsOptions, RoutingOptions } from '../layers/routed-experts.ts';
+import type { SplitOptions } from '../layers/split.ts';
+import type { TiedOutputHeadOptions } from '../layers/tied-output-head.ts';
+import type { TrainableTokensEmbeddingOptions, TrainableTokensHeadOptions } from '../layers/trainable-tokens.ts';
 import { integer, matching, mustBe, optionProblems, options, select } from './options.ts';
 
 export type {
@@ -411,6 +408,6 @@ function create(kind: keyof typeof registered.layerClasses, settings: LayerOptio
   const problems = optionProblems(options({ ...shape, ...common }), settings, kind);
   if (problems.length > 0) throw new TypeError(problems.join('; '));
   // Load TensorFlow.js lazily, because every data loader thread imports the program, and few threads need it.
-  const { layerClasses } = require('../engine/tfjs/layers/register.ts') as typeof registered;
+  const { layerClasses } = require('../layers/register.ts') as typeof registered;
   return new layerClasses[kind]({ ...settings } as never);
 }

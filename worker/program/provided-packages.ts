@@ -8,7 +8,7 @@ import { typeScriptSource } from './resolution.ts';
 export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;
 const apiNames: readonly string[] = ['hayate', '@hayate/worker'];
 const programApi = new URL('../api.ts', import.meta.url).href;
-const layersEntry = new URL('../engine/tfjs/layers/register.ts', import.meta.url).href;
+const layersEntry = new URL('../layers/register.ts', import.meta.url).href;
 let registered = false;
 
 /**

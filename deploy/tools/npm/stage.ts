@@ -97,7 +97,7 @@ function declareTypes(folder: string): void {
   rmSync(project);
   // tsc emits a declaration file for every imported module. Delete the files that the API's types do not refer to.
   const used = new Set(files.map((file) => path.relative(root, file).replace(/\.ts$/, '.d.ts')));
-  used.add('worker/engine/tfjs/layers/register.d.ts');
+  used.add('worker/layers/register.d.ts');
   for (const file of used) {
     const text = readFileSync(path.join(folder, file), 'utf8');
     for (const [, prefix, name] of text.matchAll(/(?:from |import ?\(?)['"](@hayate\/)?([^'"]+)\.ts['"]/g))

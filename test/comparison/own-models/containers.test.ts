@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { type SymbolicTensor, type Tensor, tf } from '../../../worker/engine/tf.ts';
-import { MultiHeadAttention } from '../../../worker/engine/tfjs/layers/multi-head-attention.ts';
 import type { Layer } from '../../../worker/graph/layers.ts';
+import { MultiHeadAttention } from '../../../worker/layers/multi-head-attention.ts';
 import {
   assertClose,
   assertPredictsAsValidated,

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
 import { captureBackend } from '../../../worker/engine/capture/capture-backend.ts';
-import { layerTree } from '../../../worker/engine/tfjs/layers/layer-tree.ts';
+import { layerTree } from '../../../worker/layers/layer-tree.ts';
 import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { assertClose, learningRate, steps, trainOwn } from './own-model.ts';
 import { batch, drawWiring, modelOf, type Step } from './wirings.ts';

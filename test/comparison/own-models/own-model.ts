@@ -3,8 +3,8 @@ import { buildTraining } from '../../../worker/compile/build.ts';
 import { initialState } from '../../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { type LayersModel, type SymbolicTensor, type Tensor, tf } from '../../../worker/engine/tf.ts';
-import { layerTree } from '../../../worker/engine/tfjs/layers/layer-tree.ts';
 import type { Layer } from '../../../worker/graph/layers.ts';
+import { layerTree } from '../../../worker/layers/layer-tree.ts';
 import type { Batch, TrainingProgram } from '../../../worker/program/define.ts';
 import { train } from '../train.ts';
 

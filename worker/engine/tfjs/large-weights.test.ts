@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { override } from '../override.ts';
 import '@tensorflow/tfjs-backend-cpu';
+import type { Initializer } from '../../layers/configured-layer.ts';
 import { generator } from '../random.ts';
 import { tf } from '../tf.ts';
 import { withLargeWeights } from './large-weights.ts';
-import type { Initializer } from './layers/configured-layer.ts';
 
 async function kernelOf(kernelInitializer: Initializer, { filters = 256, seed = 1 } = {}): Promise<Float32Array> {
   using _random = override(Math, { random: generator(seed) });

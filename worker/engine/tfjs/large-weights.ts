@@ -1,13 +1,13 @@
 import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
 import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
+import type { Initializer } from '../../layers/configured-layer.ts';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
 import { override } from '../override.ts';
 import { isStack, type QuantizedMatrix, quantize } from '../quantized-matrix.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import { transposeMatrix } from '../transpose.ts';
-import type { Initializer } from './layers/configured-layer.ts';
 
 /** Weights with fewer elements are initialized by TensorFlow.js itself, and not by {@link withLargeWeights}. */
 const minElements = 2 ** 17;

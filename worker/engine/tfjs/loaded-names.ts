@@ -1,6 +1,6 @@
 import { layers, type loadLayersModel } from '@tensorflow/tfjs-layers';
+import { layerTree } from '../../layers/layer-tree.ts';
 import { override } from '../override.ts';
-import { layerTree } from './layers/layer-tree.ts';
 
 /** Whether TensorFlow.js has generated the name, as in `dense_Dense7`, `sequential_2` or `model1`. */
 function hasGeneratedName(layer: layers.Layer): boolean {

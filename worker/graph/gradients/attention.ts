@@ -1,5 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { FusedAttention } from '../../engine/tfjs/layers/dot-product-attention.ts';
+import type { FusedAttention } from '../../layers/dot-product-attention.ts';
 import type { GradientRule } from './rule.ts';
 
 /**

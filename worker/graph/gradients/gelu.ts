@@ -1,6 +1,6 @@
 import { override } from '../../engine/override.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { Call, LayerCall, Tensors } from '../../engine/tfjs/layers/call.ts';
+import type { Call, LayerCall, Tensors } from '../../layers/call.ts';
 
 /** GELU is x · cdf(x) (Hendrycks and Gimpel, 2016). `pdf` is the derivative of `cdf`. */
 interface Gelu {

@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { Call } from '../../engine/tfjs/layers/call.ts';
-import type { BatchNormalization, Normalization } from '../../engine/tfjs/layers/normalization-call.ts';
+import type { Call } from '../../layers/call.ts';
+import type { BatchNormalization, Normalization } from '../../layers/normalization-call.ts';
 import type { Layer } from '../layers.ts';
 
 /** Returns a version of a normalization layer's `call` that runs fewer kernels and saves fewer activations. */

@@ -1,5 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { kerasMaskOf } from '../../engine/tfjs/layers/keras-masks.ts';
+import { kerasMaskOf } from '../../layers/keras-masks.ts';
 
 /** 1 for positions that count and 0 for padding, as float32. Undefined if all positions count. */
 export type Mask = Tensor | undefined;

@@ -1,6 +1,6 @@
 import { override } from '../../engine/override.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { LayerTree } from '../../engine/tfjs/layers/layer-tree.ts';
+import type { LayerTree } from '../../layers/layer-tree.ts';
 
 type Penalty = () => Tensor;
 

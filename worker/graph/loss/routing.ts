@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { LayerTree } from '../../engine/tfjs/layers/layer-tree.ts';
-import { observeRouting } from '../../engine/tfjs/layers/routed-experts.ts';
+import type { LayerTree } from '../../layers/layer-tree.ts';
+import { observeRouting } from '../../layers/routed-experts.ts';
 import type { Recording } from '../recording.ts';
 import { pretrainedParts } from '../reference-model.ts';
 import type { Statistics } from './builtin-metrics.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
-import { layerTree } from '../../engine/tfjs/layers/layer-tree.ts';
 import { weightOrigins } from '../../graph/named-weights.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
+import { layerTree } from '../../layers/layer-tree.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { materialize } from './testing/materialize.ts';
 

@@ -1,7 +1,7 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
+import type { GroupedLinearAttrs } from '../../../layers/grouped-linear.ts';
 import { elementsOf } from '../../tensor.ts';
 import type { Device, Inputs, Kernels } from '../device.ts';
-import type { GroupedLinearAttrs } from '../layers/grouped-linear.ts';
 import { transpose } from './permute.ts';
 
 /*

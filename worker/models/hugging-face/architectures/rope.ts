@@ -1,6 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
-import type { Rotary } from '../../../engine/tfjs/layers/rotary.ts';
+import type { Rotary } from '../../../layers/rotary.ts';
 import { positive, size } from './architecture.ts';
 
 /** The fraction of an attention head's features that the rotary embedding rotates. */

@@ -1,6 +1,6 @@
+import type { GroupedLinearAttrs } from '../../../../layers/grouped-linear.ts';
 import { cpuBlockRows, gpuBlocking } from '../../../grouped-blocks.ts';
 import { elementsOf } from '../../../tensor.ts';
-import type { GroupedLinearAttrs } from '../../../tfjs/layers/grouped-linear.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { argsort, type Capture, dynamicRow, forLoop, withDynamicRow } from '../stablehlo/control.ts';
 import {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { type Tensor, tf } from '../../tf.ts';
+import { type Tensor, tf } from '../engine/tf.ts';
 
 import { Mamba2 } from './mamba2.ts';
 
