@@ -66,7 +66,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
     case 'doctor': {
       const log = (line: string) => terminal.write(`${line}\n`);
       const logError = (line: string) => terminal.writeError(`${line}\n`);
-      return (await import('@hayate/worker/engine/install/prepare.ts')).prepareEngine(
+      return (await import('@hayate/worker/install/prepare.ts')).prepareEngine(
         command.kind === 'doctor' ? 'doctor' : command.target,
         process.env,
         log,
@@ -77,7 +77,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
 }
 
 async function trainLocally(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
-  for (const warning of (await import('@hayate/worker/engine/install/prepare.ts')).upgradeWarnings(process.env))
+  for (const warning of (await import('@hayate/worker/install/prepare.ts')).upgradeWarnings(process.env))
     terminal.writeError(`hayate: ${warning}\n`);
   return (await import('./train.ts')).train(request, terminal, signal, await gpusFor(request.jobs));
 }

@@ -42,14 +42,14 @@ RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
 WORKDIR /app
 COPY package.json ./
 COPY worker/errors/engine-error.ts worker/errors/
-COPY worker/engine/install worker/engine/install
+COPY worker/install worker/install
 COPY worker/engine/xla/addon worker/engine/xla/addon
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache
 
 # XLA's CPU plugin (a 63 MB download). There is none for arm64, where workers use WebAssembly.
 FROM installer AS xla-cpu
-RUN mkdir /var/cache/hayate && if [ "$(node -p process.arch)" = x64 ]; then node worker/engine/install/main.ts cpu; fi
+RUN mkdir /var/cache/hayate && if [ "$(node -p process.arch)" = x64 ]; then node worker/install/main.ts cpu; fi
 
 FROM ${NODE_IMAGE} AS worker
 LABEL org.opencontainers.image.title="Hayate worker" \
@@ -71,7 +71,7 @@ ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 
 # XLA's CUDA plugin and the CUDA libraries (a 1.3 GB download).
 FROM installer AS xla-gpu
-RUN node worker/engine/install/main.ts gpu
+RUN node worker/install/main.ts gpu
 
 # The libraries come first: they are the largest layer, and stay the same from one version of Hayate to the next.
 FROM ${NODE_IMAGE} AS worker-gpu

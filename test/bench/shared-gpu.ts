@@ -1,7 +1,7 @@
-import { visibleGpus } from '../../worker/engine/install/cuda/gpu-support.ts';
-import { findGpus } from '../../worker/engine/install/machine.ts';
 import { noMpsWarning, startMps } from '../../worker/engine/xla/nccl/mps.ts';
 import { sharedGpuEnvironment } from '../../worker/engine/xla/nccl/shared-gpu.ts';
+import { visibleGpus } from '../../worker/install/cuda/gpu-support.ts';
+import { findGpus } from '../../worker/install/machine.ts';
 
 /** Calls `run` with the environment that lets `worldSize` processes share the first GPU. */
 export async function onSharedGpu<T>(

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { mkdirSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
-import { cacheRoot } from '../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../worker/install/cache.ts';
 
 export const hayateCommand = [process.execPath, path.resolve(import.meta.dirname, '../../deploy/cli/hayate.js')];
 

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { withLock } from '@hayate/worker/engine/install/lock.ts';
+import { withLock } from '@hayate/worker/install/lock.ts';
 
 const tools = path.join(import.meta.dirname, 'tools');
 

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync } from 'node:fs';
 import path from 'node:path';
-import { cacheRoot } from '@hayate/worker/engine/install/cache.ts';
+import { cacheRoot } from '@hayate/worker/install/cache.ts';
 
 export function cacheDirectory(name: string): string {
   return path.join(path.dirname(cacheRoot(process.env)), name);

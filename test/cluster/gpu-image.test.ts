@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { version } from '@hayate/crds/version.ts';
-import { withLock } from '@hayate/worker/engine/install/lock.ts';
+import { withLock } from '@hayate/worker/install/lock.ts';
 import { nodeBinaries } from './binaries.ts';
 import { cacheDirectory } from './cache.ts';
 import { releaseLocally } from './release.ts';

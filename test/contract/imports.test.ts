@@ -52,6 +52,7 @@ const workerLayers = [
   'errors',
   'io',
   'communication',
+  'install',
   'layers',
   'engine',
   'program',
@@ -182,7 +183,6 @@ describe('import rules', () => {
     assert.deepEqual([...new Set(imports.filter((target) => target.startsWith('worker/')))].sort(), [
       'worker/engine/device-memory.ts',
       'worker/engine/gpu-models.ts',
-      'worker/engine/install/prepare.ts',
       'worker/format.ts',
       'worker/inspect/bucket.ts',
       'worker/inspect/dry-run.ts',
@@ -190,6 +190,7 @@ describe('import rules', () => {
       'worker/inspect/model.ts',
       'worker/inspect/prediction.ts',
       'worker/inspect/recording.ts',
+      'worker/install/prepare.ts',
       'worker/program/program-files.ts',
     ]);
   });

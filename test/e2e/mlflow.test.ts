@@ -9,7 +9,7 @@ import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
-import { cacheRoot } from '../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../worker/install/cache.ts';
 import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { MlflowRun } from '../../worker/rank/telemetry/mlflow.ts';
 import { complete, exitsOf } from './outcomes.ts';

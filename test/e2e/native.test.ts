@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
-import { xlaPaths } from '../../worker/engine/install/xla/paths.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { xlaPaths } from '../../worker/install/xla/paths.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { WorkerRig } from './worker-group.ts';
 

@@ -7,7 +7,7 @@ import { terminationMessage } from '@hayate/crds/worker-report.ts';
 import { createJob, freshCluster, isFinished, mnistJob, waitForJob } from '../e2e/local-cluster.ts';
 
 const program = path.resolve(import.meta.dirname, '../e2e/programs/segfault.ts');
-const load = path.resolve(import.meta.dirname, '../../worker/engine/install/xla/load.ts');
+const load = path.resolve(import.meta.dirname, '../../worker/install/xla/load.ts');
 
 /** Runs `code` in a process that reports crashes as rank 3. */
 function run(code: string) {

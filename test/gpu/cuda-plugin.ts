@@ -1,8 +1,8 @@
 import path from 'node:path';
-import { cacheRoot } from '../../worker/engine/install/cache.ts';
-import { directoryOf, installWheels } from '../../worker/engine/install/wheel.ts';
-import { isInstalled } from '../../worker/engine/install/xla/paths.ts';
-import { pluginFiles, pluginWheels } from '../../worker/engine/install/xla/wheels.ts';
+import { cacheRoot } from '../../worker/install/cache.ts';
+import { directoryOf, installWheels } from '../../worker/install/wheel.ts';
+import { isInstalled } from '../../worker/install/xla/paths.ts';
+import { pluginFiles, pluginWheels } from '../../worker/install/xla/wheels.ts';
 
 /**
  * The environment in which XLA compiles for GPUs. If the plugin is not installed, this downloads it into a directory of

@@ -3,7 +3,7 @@ import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from 'node:fs/p
 import path from 'node:path';
 import { withFile } from '../checkpoint/file.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
-import { cacheRoot } from '../engine/install/cache.ts';
+import { cacheRoot } from '../install/cache.ts';
 import { createByRename } from '../io/create-once.ts';
 import { isS3, joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';

@@ -1,6 +1,6 @@
-import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/gpu-support.ts';
-import { findGpus } from '../engine/install/machine.ts';
 import { sharedGpuEnvironment } from '../engine/xla/nccl/shared-gpu.ts';
+import { type VisibleDevice, visibleDevices } from '../install/cuda/gpu-support.ts';
+import { findGpus } from '../install/machine.ts';
 
 export interface OfferedGpus {
   /** Names for CUDA_VISIBLE_DEVICES. A GPU that several ranks share is listed several times. */

@@ -3,9 +3,9 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
-import { directoryOf } from '../../../worker/engine/install/wheel.ts';
-import { pluginWheels } from '../../../worker/engine/install/xla/wheels.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
+import { directoryOf } from '../../../worker/install/wheel.ts';
+import { pluginWheels } from '../../../worker/install/xla/wheels.ts';
 import { prebuildAddon } from './prebuild.ts';
 
 const checkout = path.resolve(import.meta.dirname, '../../..');

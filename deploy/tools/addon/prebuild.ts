@@ -6,10 +6,10 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { chmod, copyFile, mkdir, mkdtempDisposable, readFile, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
-import { InstallError } from '../../../worker/engine/install/install-error.ts';
-import { withLock } from '../../../worker/engine/install/lock.ts';
-import { findNodeHeaders, oldestGlibc } from '../../../worker/engine/install/machine.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
+import { InstallError } from '../../../worker/install/install-error.ts';
+import { withLock } from '../../../worker/install/lock.ts';
+import { findNodeHeaders, oldestGlibc } from '../../../worker/install/machine.ts';
 import {
   directoryOf,
   fetchWheel,
@@ -17,10 +17,10 @@ import {
   unpackWheel,
   type Wheel,
   type WheelSet,
-} from '../../../worker/engine/install/wheel.ts';
-import { compileXlaAddon } from '../../../worker/engine/install/xla/compile.ts';
-import { addonFileName } from '../../../worker/engine/install/xla/paths.ts';
-import { headerWheels } from '../../../worker/engine/install/xla/wheels.ts';
+} from '../../../worker/install/wheel.ts';
+import { compileXlaAddon } from '../../../worker/install/xla/compile.ts';
+import { addonFileName } from '../../../worker/install/xla/paths.ts';
+import { headerWheels } from '../../../worker/install/xla/wheels.ts';
 
 type Log = (line: string) => void;
 

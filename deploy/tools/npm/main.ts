@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { version } from '../../../crds/version.ts';
-import { prebuiltDirectory } from '../../../worker/engine/install/xla/paths.ts';
+import { prebuiltDirectory } from '../../../worker/install/xla/paths.ts';
 import { prebuildAddon } from '../addon/prebuild.ts';
 import { root, stagePackage } from './stage.ts';
 

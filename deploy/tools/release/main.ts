@@ -6,7 +6,7 @@ import path from 'node:path';
 import { Command, Option } from '@commander-js/extra-typings';
 import { version } from '@hayate/crds/version.ts';
 import { parseDocument, stringify } from 'yaml';
-import { InstallError } from '../../../worker/engine/install/install-error.ts';
+import { InstallError } from '../../../worker/install/install-error.ts';
 import { imageDirectory, prebuildAddon } from '../addon/prebuild.ts';
 import { Registry } from './registry.ts';
 import { findTools, ReleaseError, run, type Tools } from './tools.ts';

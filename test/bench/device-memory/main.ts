@@ -14,8 +14,8 @@ import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.t
 import { describeAccount, type MemoryAccount } from '../../../worker/engine/device-memory.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import { gpuModelOf } from '../../../worker/engine/gpu-models.ts';
-import { loadPlugin } from '../../../worker/engine/install/xla/load.ts';
 import { formatBytes } from '../../../worker/format.ts';
+import { loadPlugin } from '../../../worker/install/xla/load.ts';
 import { allowMissingWeights } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import { exampleJob } from '../../gpu/examples.ts';
 import { tinyConfig, writeInputs } from '../chat/main.ts';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { cudaFiles, xlaPaths } from '../../../worker/engine/install/xla/paths.ts';
+import { cudaFiles, xlaPaths } from '../../../worker/install/xla/paths.ts';
 import type { llamaConfig } from '../programs/llama.ts';
 import { flags } from '../pytorch/options.ts';
 import type { RankPlacement } from '../ranks.ts';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
-import { cudaFiles, xlaPaths } from '../../../worker/engine/install/xla/paths.ts';
+import { cudaFiles, xlaPaths } from '../../../worker/install/xla/paths.ts';
 import { flags } from '../pytorch/options.ts';
 import type { RankPlacement } from '../ranks.ts';
 import type { Settings } from './measure.ts';

@@ -5,7 +5,7 @@ import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, wr
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readOptional } from '../../../crds/optional-input.ts';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 
 export interface JobOptions {
   /** The Hayate that runs the job. */

@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 
 /** Version of both tfjs-node and tfjs-core. */
 export const stockVersion = '4.22.0';

@@ -3,9 +3,9 @@ import { existsSync } from 'node:fs';
 import { mkdir, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { runCommand } from '../../../worker/engine/install/command.ts';
-import { inspectMachine } from '../../../worker/engine/install/machine.ts';
-import { fetchWheel, unpackWheel, type Wheel } from '../../../worker/engine/install/wheel.ts';
+import { runCommand } from '../../../worker/install/command.ts';
+import { inspectMachine } from '../../../worker/install/machine.ts';
+import { fetchWheel, unpackWheel, type Wheel } from '../../../worker/install/wheel.ts';
 import { type StockPaths, stockPaths, stockPathsIn, stockVersion } from './paths.ts';
 
 /** tfjs-node and the one dependency that this checkout does not provide. */

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 
 const version = '0.24.0';
 const run = promisify(execFile);

@@ -19,7 +19,7 @@ import { withoutGenerationTags } from '../../../worker/data/chat/chat-template.t
 import { compileJinja } from '../../../worker/data/chat/jinja.ts';
 import { Encoder, labelBit } from '../../../worker/data/corpus/encode.ts';
 import { fromJson } from '../../../worker/data/files/python-values.ts';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
 import { allowedPrompts, chatOf, type Plan, plans, rawOutputOf, tools, turnOf, wordsIn } from './random-chats.ts';

@@ -1,13 +1,13 @@
 /** Real workers on emulated GPUs, and on XLA's CPU plugin for comparison. */
 import { globSync, mkdirSync, symlinkSync } from 'node:fs';
 import path from 'node:path';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 import {
   type EmulatorSettings,
   emulatedGpu,
   type LedgerEntry,
   readLedger,
 } from '../../../worker/engine/xla/testing/emulated-gpu/emulator.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 import { readSafetensors } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from '../engine-env.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';

@@ -1,5 +1,5 @@
 import { defineTraining } from 'hayate';
-import { loadPlugin } from '../../../worker/engine/install/xla/load.ts';
+import { loadPlugin } from '../../../worker/install/xla/load.ts';
 import small from './small.ts';
 
 /** The small program, whose rank 1 makes the addon read an unmapped address. */

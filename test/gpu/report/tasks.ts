@@ -1,4 +1,4 @@
-import type { Gpu } from '../../../worker/engine/install/cuda/gpu-support.ts';
+import type { Gpu } from '../../../worker/install/cuda/gpu-support.ts';
 import { type Item, titlesOf } from './items.ts';
 import type { Task } from './run.ts';
 

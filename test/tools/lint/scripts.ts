@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { cacheRoot } from '../../../worker/engine/install/cache.ts';
+import { cacheRoot } from '../../../worker/install/cache.ts';
 
 const ruffVersion = '0.17.8';
 

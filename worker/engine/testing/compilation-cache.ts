@@ -1,8 +1,8 @@
 import { createHash, randomUUID } from 'node:crypto';
 import * as fs from 'node:fs';
 import path from 'node:path';
-import { cacheRoot } from '../install/cache.ts';
-import { addonFileName } from '../install/xla/paths.ts';
+import { cacheRoot } from '../../install/cache.ts';
+import { addonFileName } from '../../install/xla/paths.ts';
 import { encodeCompileOptions } from '../xla/pjrt/addon-client.ts';
 import type { Executable, PjrtClient, XlaOptions } from '../xla/pjrt/client.ts';
 

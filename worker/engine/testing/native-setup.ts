@@ -1,7 +1,7 @@
 import { env } from 'node:process';
 import { EngineError } from '../../errors/engine-error.ts';
+import { loadPlugin } from '../../install/xla/load.ts';
 import { type EngineSettings } from '../engine.ts';
-import { loadPlugin } from '../install/xla/load.ts';
 
 /** Settings for XLA engine tests: the GPU if HAYATE_TEST_DEVICE is gpu, otherwise the CPU. */
 export const testSettings: EngineSettings = {

@@ -5,12 +5,12 @@ import { mkdir, mkdtemp, readdir, readFile, rm, symlink } from 'node:fs/promises
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs, promisify } from 'node:util';
-import { cacheRoot } from '../install/cache.ts';
-import { inspectMachine } from '../install/machine.ts';
-import { directoryOf } from '../install/wheel.ts';
-import { compileXlaAddon } from '../install/xla/compile.ts';
-import { xlaPaths } from '../install/xla/paths.ts';
-import { headerWheels, pluginWheels } from '../install/xla/wheels.ts';
+import { cacheRoot } from '../../install/cache.ts';
+import { inspectMachine } from '../../install/machine.ts';
+import { directoryOf } from '../../install/wheel.ts';
+import { compileXlaAddon } from '../../install/xla/compile.ts';
+import { xlaPaths } from '../../install/xla/paths.ts';
+import { headerWheels, pluginWheels } from '../../install/xla/wheels.ts';
 import { buildEmulator } from '../xla/testing/emulated-gpu/emulator.ts';
 import { findingsOf } from './sanitizer-report.ts';
 import { skipCommand } from './skip.ts';

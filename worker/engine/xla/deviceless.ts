@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
+import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
 import type { Computation } from '../computation.ts';
 import type { CompileOptions, Compiler, EngineSettings } from '../engine.ts';
 import type { GpuModel } from '../gpu-models.ts';
-import { type LoadedPlugin, loadPlugin } from '../install/xla/load.ts';
 import { compilationConcurrency, lowerModule, type Module } from './executables.ts';
 import { encodeCompileOptions } from './pjrt/addon-client.ts';
 import { attempt } from './pjrt/errors.ts';

@@ -1,5 +1,5 @@
 import { existsSync, readdirSync } from 'node:fs';
-import { findGpus } from '../../engine/install/machine.ts';
+import { findGpus } from '../../install/machine.ts';
 
 /** What a container can find out about its GPUs. */
 export interface GpuHost {

@@ -1,6 +1,8 @@
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import { AllReduceError } from '../../../errors/all-reduce-error.ts';
 import { EngineError } from '../../../errors/engine-error.ts';
+import { ncclAdvice, versionText } from '../../../install/cuda/nccl.ts';
+import type { NativeAllReduce } from '../../../install/xla/addon-api.ts';
 import { type CommunicationBuffer, elementBytes, regionsOf, type TensorType, tensorBytes } from '../../computation.ts';
 import {
   type AllReduceWatchdog,
@@ -9,8 +11,6 @@ import {
   type DevicePlace,
   type EngineSettings,
 } from '../../engine.ts';
-import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';
-import type { NativeAllReduce } from '../../install/xla/addon-api.ts';
 import type { Handle } from '../../tensor.ts';
 import type { AddonClient } from '../pjrt/addon-client.ts';
 import type { DeviceBuffer } from '../pjrt/client.ts';

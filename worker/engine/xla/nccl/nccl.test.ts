@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
-import { runCommand } from '../../install/command.ts';
+import { runCommand } from '../../../install/command.ts';
 import { installProblem } from '../../testing/native-setup.ts';
 import { skipTest } from '../../testing/skip.ts';
 

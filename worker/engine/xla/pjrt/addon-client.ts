@@ -1,10 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import { EngineError } from '../../../errors/engine-error.ts';
+import type { NativeClient } from '../../../install/xla/addon-api.ts';
+import type { LoadedPlugin } from '../../../install/xla/load.ts';
 import { elementBytes, type TensorType } from '../../computation.ts';
 import { type DeviceMemory, type MemoryPool, type Transfer } from '../../engine.ts';
-import type { NativeClient } from '../../install/xla/addon-api.ts';
-import type { LoadedPlugin } from '../../install/xla/load.ts';
 import { HostStallTimer, type StallTimer, stallCauses } from '../../stall-timer.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { attempt } from './errors.ts';

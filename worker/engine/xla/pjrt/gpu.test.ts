@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
-import { xlaFlags } from '../../install/xla/load.ts';
+import { gpuMemoryLimitMib } from '../../../install/cuda/gpu-support.ts';
+import { xlaFlags } from '../../../install/xla/load.ts';
 import { inspectGpu } from './gpu.ts';
 
 const gpu = { name: 'NVIDIA A100', computeCapability: 8, memoryMiB: 40_000, multiprocessors: 108 };

@@ -1,5 +1,5 @@
-import { architectureProblem, limitProblem, multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
-import type { GpuProperties, NativeClient, XlaAddon } from '../../install/xla/addon-api.ts';
+import { architectureProblem, limitProblem, multipleGpusMessage } from '../../../install/cuda/gpu-support.ts';
+import type { GpuProperties, NativeClient, XlaAddon } from '../../../install/xla/addon-api.ts';
 import { encodeCompileOptions } from './addon-client.ts';
 
 /** Describes the single visible GPU. Throws if the driver, the GPU or the memory limit is unsuitable. */

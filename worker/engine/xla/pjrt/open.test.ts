@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { runCommand } from '../../install/command.ts';
-import { xlaPaths } from '../../install/xla/paths.ts';
+import { runCommand } from '../../../install/command.ts';
+import { xlaPaths } from '../../../install/xla/paths.ts';
 import type { BufferId } from './client.ts';
 import { openPjrtClient } from './open.ts';
 
@@ -48,7 +48,7 @@ describe(`openPjrtClient ${device === 'gpu' ? '@gpu' : '@native'}`, function () 
   });
 
   it('sets environment variables while another thread reads them', () => {
-    const setter = `import('${import.meta.resolve('../../install/xla/load.ts')}').then(({ loadPlugin }) => {
+    const setter = `import('${import.meta.resolve('../../../install/xla/load.ts')}').then(({ loadPlugin }) => {
       const { addon } = loadPlugin('${device}', process.env);
       for (let at = 0; at < 3000; at++) addon.setEnvironment('VARIABLE_' + at, 'set');
     })`;

@@ -1,9 +1,9 @@
 import { availableParallelism, cpus } from 'node:os';
 import { EngineError } from '../../../errors/engine-error.ts';
+import { gpuMemoryLimitMib } from '../../../install/cuda/gpu-support.ts';
+import type { NativeClient } from '../../../install/xla/addon-api.ts';
+import { type LoadedPlugin, loadPlugin } from '../../../install/xla/load.ts';
 import { capacityOf, crowdedGpuAdvice, nominalBytesOf } from '../../device-memory.ts';
-import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
-import type { NativeClient } from '../../install/xla/addon-api.ts';
-import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
 import { intraOpThreads } from '../../threads.ts';
 import { AddonClient } from './addon-client.ts';
 import { attempt, engineErrorOf } from './errors.ts';

@@ -8,7 +8,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { S3, type S3ClientConfig } from '@aws-sdk/client-s3';
-import { cacheRoot } from '../../../engine/install/cache.ts';
+import { cacheRoot } from '../../../install/cache.ts';
 import { OutageProxy } from './outage-proxy.ts';
 
 const version = '4.18';

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import { cacheRoot } from '../../../engine/install/cache.ts';
+import { cacheRoot } from '../../../install/cache.ts';
 
 /** A Python with transformers and PEFT: HAYATE_TEST_PYTHON, or a virtual environment that this installs. */
 export function transformersPython(): string {

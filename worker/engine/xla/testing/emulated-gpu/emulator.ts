@@ -3,11 +3,11 @@ import { createHash, randomUUID } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { cacheRoot } from '../../../install/cache.ts';
-import { runCommand } from '../../../install/command.ts';
-import { directoryOf } from '../../../install/wheel.ts';
-import { xlaPaths, xlaSourceDirectory } from '../../../install/xla/paths.ts';
-import { headerWheels, includeDirectories } from '../../../install/xla/wheels.ts';
+import { cacheRoot } from '../../../../install/cache.ts';
+import { runCommand } from '../../../../install/command.ts';
+import { directoryOf } from '../../../../install/wheel.ts';
+import { xlaPaths, xlaSourceDirectory } from '../../../../install/xla/paths.ts';
+import { headerWheels, includeDirectories } from '../../../../install/xla/wheels.ts';
 import { cpuFeatures, fingerprintOf } from '../../pjrt/fingerprint.ts';
 
 const variables = {

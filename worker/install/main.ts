@@ -1,7 +1,7 @@
 /** Runs `hayate install` or `hayate doctor` in container images, which do not include the CLI. */
 import { prepareEngine } from './prepare.ts';
 
-const usage = `usage: node worker/engine/install/main.ts cpu | gpu | doctor
+const usage = `usage: node worker/install/main.ts cpu | gpu | doctor
   cpu     installs XLA's CPU plugin
   gpu     installs XLA's CUDA plugin and the CUDA libraries
   doctor  reports what is installed and whether a GPU is usable`;

@@ -5,10 +5,10 @@ import { cacheRoot } from '../cache.ts';
 import { directoryOf, type WheelSet } from '../wheel.ts';
 import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
 
-export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../xla/addon');
+export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../engine/xla/addon');
 
 /** The directory of the prebuilt addon. It exists in the npm package and the images, but not in a git clone. */
-export const prebuiltDirectory = path.resolve(import.meta.dirname, '../../xla/prebuilt');
+export const prebuiltDirectory = path.resolve(import.meta.dirname, '../../engine/xla/prebuilt');
 
 export const xlaCompilerFlags: readonly string[] = [
   '-std=c++20',

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import { EngineError } from '../../../errors/engine-error.ts';
+import { EngineError } from '../../errors/engine-error.ts';
 import { directoryOf } from '../wheel.ts';
 import type { XlaAddon } from './addon-api.ts';
 import { type CudaFiles, cudaFiles, prebuiltDirectory, xlaPaths } from './paths.ts';
