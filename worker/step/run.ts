@@ -2,7 +2,7 @@ import { setImmediate } from 'node:timers/promises';
 import { Checkpointer } from './checkpointer.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { Trainer } from './trainer.ts';
-import { openValidator } from './validator.ts';
+import { openValidator } from './validation/validator.ts';
 
 /**
  * The training loop. Runs from the step of `request.state` until the last step, a stop request or early stopping.

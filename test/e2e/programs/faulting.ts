@@ -1,9 +1,9 @@
 import { appendFileSync, writeFileSync } from 'node:fs';
 import { defineTraining } from 'hayate';
 import { Checkpointer } from '../../../worker/step/checkpointer.ts';
-import { Evaluator } from '../../../worker/step/evaluate.ts';
 import { MicroBatchSource } from '../../../worker/step/micro-batches.ts';
 import { Trainer } from '../../../worker/step/trainer.ts';
+import { Evaluator } from '../../../worker/step/validation/evaluate.ts';
 import accumulating from './accumulating.ts';
 
 const { FAULT_PHASE, FAULT_CALL, EMULATED_GPU_CALLS, EMULATED_GPU_FAULT_TRIGGER } = process.env;

@@ -54,7 +54,7 @@ const parts = {
     'test/security/fuzz/**',
     'worker/{builtin,compile,graph,models/hugging-face,program}/**',
     'worker/engine/xla/{engine.test.ts,lowering/**}',
-    'worker/step/{completions,embedding-indices,image-input,large-matmuls,train-step}.test.ts',
+    'worker/step/{validation/completions,embedding-indices,image-input,large-matmuls,train-step}.test.ts',
   ],
   /** These assert deadlines, or inject faults at certain moments. */
   serial: [

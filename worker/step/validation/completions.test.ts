@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { peakBytes } from '../compile/budget/peak.ts';
-import { buildTraining } from '../compile/build.ts';
-import { planDecoder } from '../compile/plan-decoding.ts';
-import type { Engine } from '../engine/engine.ts';
-import { openTestEngine } from '../engine/testing/test-engines.ts';
-import type { LayersModel } from '../engine/tf.ts';
-import { isCausal } from '../models/hugging-face/config.ts';
-import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
-import { addMixtral, addSmolLm3, cases, fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
-import type { CompletionOptions, TrainingProgram } from '../program/define.ts';
-import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
+import { peakBytes } from '../../compile/budget/peak.ts';
+import { buildTraining } from '../../compile/build.ts';
+import { planDecoder } from '../../compile/plan-decoding.ts';
+import type { Engine } from '../../engine/engine.ts';
+import { openTestEngine } from '../../engine/testing/test-engines.ts';
+import type { LayersModel } from '../../engine/tf.ts';
+import { isCausal } from '../../models/hugging-face/config.ts';
+import { fromPretrained } from '../../models/hugging-face/from-pretrained.ts';
+import { addMixtral, addSmolLm3, cases, fixture, start } from '../../models/hugging-face/testing/fine-tune.ts';
+import type { CompletionOptions, TrainingProgram } from '../../program/define.ts';
+import { postedOf, trainSingleRank } from '../testing/train-single-rank.ts';
 
 const [length, vocabSize] = [32, 1024];
 /** The token that the model always predicts. bfloat16 cannot represent its id. */

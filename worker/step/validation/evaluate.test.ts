@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { withVotes } from '../communication/schedule/sharding.ts';
+import { withVotes } from '../../communication/schedule/sharding.ts';
 import { Evaluator, type EvaluatorOptions } from './evaluate.ts';
 
 /** An evaluator with sharded weights, whose votes are summed with those that `peerVote` returns. */

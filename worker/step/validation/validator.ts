@@ -1,16 +1,16 @@
 import { setTimeout } from 'node:timers/promises';
-import { globalBatchSizeOf } from '../compile/build.ts';
-import { DataError } from '../errors/data-error.ts';
-import { GraphError } from '../errors/graph-error.ts';
-import { ProgramError } from '../errors/program-error.ts';
-import { hasStoppedEarly } from '../program/validation/early-stopping.ts';
-import { validationSchedule } from '../program/validation/schedule.ts';
-import { canDeferValidation } from './after-step.ts';
-import type { Checkpointer } from './checkpointer.ts';
+import { globalBatchSizeOf } from '../../compile/build.ts';
+import { DataError } from '../../errors/data-error.ts';
+import { GraphError } from '../../errors/graph-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { hasStoppedEarly } from '../../program/validation/early-stopping.ts';
+import { validationSchedule } from '../../program/validation/schedule.ts';
+import { canDeferValidation } from '../after-step.ts';
+import type { Checkpointer } from '../checkpointer.ts';
+import type { RunRequest } from '../messages.ts';
+import type { Trainer } from '../trainer.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
-import type { RunRequest } from './messages.ts';
-import type { Trainer } from './trainer.ts';
 
 const stopPollMs = 100;
 

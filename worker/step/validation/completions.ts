@@ -1,13 +1,13 @@
 import { setImmediate } from 'node:timers/promises';
-import type { Completion } from '../checkpoint/history.ts';
-import type { CompiledTraining } from '../compile/build.ts';
-import { type CachedDecoder, planDecoder, trainedLengthOf, type UncachedDecoder } from '../compile/plan-decoding.ts';
-import { elementsOf, type HostData } from '../engine/tensor.ts';
-import { asProgramError } from '../errors/program-error.ts';
-import type { CompletionOptions } from '../program/define.ts';
+import type { Completion } from '../../checkpoint/history.ts';
+import type { CompiledTraining } from '../../compile/build.ts';
+import { type CachedDecoder, planDecoder, trainedLengthOf, type UncachedDecoder } from '../../compile/plan-decoding.ts';
+import { elementsOf, type HostData } from '../../engine/tensor.ts';
+import { asProgramError } from '../../errors/program-error.ts';
+import type { CompletionOptions } from '../../program/define.ts';
+import type { RunRequest } from '../messages.ts';
+import { trainStep } from '../train-step.ts';
 import type { Evaluator } from './evaluate.ts';
-import type { RunRequest } from './messages.ts';
-import { trainStep } from './train-step.ts';
 
 /** The time limit for generation with `Full` sharding, where each token needs an all-gather of all weights. */
 const maxFullyShardedSeconds = 60;

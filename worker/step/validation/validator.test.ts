@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { peakBytes } from '../compile/budget/peak.ts';
-import { buildTraining } from '../compile/build.ts';
-import type { Engine } from '../engine/engine.ts';
-import { openEngine } from '../engine/open.ts';
-import { defineTraining, type TrainingProgram } from '../program/define.ts';
-import { everything } from './testing/small-programs.ts';
-import { bits, postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
+import { peakBytes } from '../../compile/budget/peak.ts';
+import { buildTraining } from '../../compile/build.ts';
+import type { Engine } from '../../engine/engine.ts';
+import { openEngine } from '../../engine/open.ts';
+import { defineTraining, type TrainingProgram } from '../../program/define.ts';
+import { everything } from '../testing/small-programs.ts';
+import { bits, postedOf, type SingleRankResult, trainSingleRank } from '../testing/train-single-rank.ts';
 
 describe('training with validation data', () => {
   let engine: Engine;

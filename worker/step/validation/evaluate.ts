@@ -1,18 +1,18 @@
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
-import { shardingOf } from '../communication/schedule/sharding.ts';
-import { type CompiledTraining, compileEvaluation } from '../compile/build.ts';
-import { type EvaluationPlan, traceEvaluation } from '../compile/plan-evaluation.ts';
-import { targetOf } from '../compile/plan-target.ts';
-import { feedSpecs } from '../data/batch.ts';
-import type { PreparedBatch } from '../data/queue.ts';
-import { ProgramError } from '../errors/program-error.ts';
-import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
-import { withBatchSize } from '../graph/model.ts';
-import type { MetricSum } from '../membership/generated/control.ts';
-import { readNow } from './readers.ts';
-import type { StepContext } from './step-context.ts';
-import { trainStep } from './train-step.ts';
-import { openLedger, type Weights } from './weights.ts';
+import { shardingOf } from '../../communication/schedule/sharding.ts';
+import { type CompiledTraining, compileEvaluation } from '../../compile/build.ts';
+import { type EvaluationPlan, traceEvaluation } from '../../compile/plan-evaluation.ts';
+import { targetOf } from '../../compile/plan-target.ts';
+import { feedSpecs } from '../../data/batch.ts';
+import type { PreparedBatch } from '../../data/queue.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { type MetricLayout, splitStatistics } from '../../graph/loss/statistics.ts';
+import { withBatchSize } from '../../graph/model.ts';
+import type { MetricSum } from '../../membership/generated/control.ts';
+import { readNow } from '../readers.ts';
+import type { StepContext } from '../step-context.ts';
+import { trainStep } from '../train-step.ts';
+import { openLedger, type Weights } from '../weights.ts';
 
 export interface EvaluatorOptions {
   training: CompiledTraining;
