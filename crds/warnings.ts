@@ -9,7 +9,6 @@ export const warningConditions = {
   LowMemlockLimit: 'NetworkDegraded',
   DatasetChanged: 'ResumedWithChanges',
   SettingsChanged: 'ResumedWithChanges',
-  DefaultsChanged: 'ResumedWithChanges',
   BestModelReset: 'ResumedWithChanges',
   StepsLost: 'ProgressLost',
   BestModelLost: 'ProgressLost',

@@ -4,6 +4,7 @@ import path from 'node:path';
 import * as fc from 'fast-check';
 import { overlapProblem, splitHashOf } from '../../worker/data/content-split.ts';
 import { libvips } from '../../worker/data/image/libraries.ts';
+import type { PlannedData } from '../../worker/data/plan/data-plan.ts';
 import { createScope, withScope } from '../../worker/data/scope.ts';
 import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import type { IndexedDataset } from '../../worker/program/define.ts';
@@ -85,11 +86,12 @@ async function inputsOf(builtin: Builtin, given: Record<string, unknown>) {
   const context = { parameters: parseParameters(program, given) } as never;
   const scope = createScope();
   const read = async (data: (context: never) => unknown) => {
-    const { numSamples, getItem } = (await withScope(scope, () => data(context))) as IndexedDataset;
-    return await Array.fromAsync(range(numSamples), async (at) => JSON.stringify((await getItem(at, Math.random)).x));
+    const dataset = (await withScope(scope, () => data(context))) as IndexedDataset & { planned: PlannedData };
+    const inputOf = async (at: number) => JSON.stringify((await dataset.getItem(at, Math.random)).x);
+    return { inputs: await Array.fromAsync(range(dataset.numSamples), inputOf), split: dataset.planned.split };
   };
-  const training = await read(program.data);
-  return { training, validation: await read(program.validation!.data), split: scope.split! };
+  const { inputs: training, split } = await read(program.data);
+  return { training, validation: (await read(program.validation!.data)).inputs, split };
 }
 
 /** @param usesWorkers whether real jobs give the warnings, from the checkpoints and the export that they wrote */

@@ -2,27 +2,21 @@ import { z } from 'zod';
 import { ChatTemplate } from '../data/chat/chat-template.ts';
 import type { Chat } from '../data/chat/messages.ts';
 import { Cells } from '../data/corpus/cells.ts';
-import {
-  columnsOf,
-  type Document,
-  detectFormat,
-  exampleOf,
-  type TextFormat,
-  textFormats,
-} from '../data/corpus/documents.ts';
+import { usesChatTemplate } from '../data/corpus/corpus.ts';
+import { type Document, exampleOf, textFormats } from '../data/corpus/documents.ts';
+import { fileRows } from '../data/corpus/file-rows.ts';
 import { dependsOnRowLength, packedSamples, paddedSamples } from '../data/corpus/samples.ts';
-import { openFiles } from '../data/files/files.ts';
-import { readRows, textExtensions } from '../data/files/rows.ts';
-import { addSummary, dataScope } from '../data/scope.ts';
+import type { DataPlan } from '../data/plan/data-plan.ts';
+import { addSummary, whileWaiting } from '../data/scope.ts';
 import type { Tf } from '../engine/tf.ts';
 import { quoted } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
-import { withTrainedMarkers } from '../models/hugging-face/from-pretrained.ts';
+import { untrainedMarkers, withTrainedMarkers } from '../models/hugging-face/from-pretrained.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
-import { locationOf, sourceParameters } from './sources.ts';
-import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
+import { sourceParameters } from './sources.ts';
+import { type OpenedText, openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
   ...sourceParameters(z.enum(textFormats)),
@@ -38,19 +32,28 @@ type Parameters = z.output<typeof schema>;
 
 const isPacked = ({ packing = true }: Parameters) => packing;
 
+/** The number of validation rows whose prompts are completed. */
+const sampleCount = 3;
+
 const text = textData<Parameters>({
   corpusOptions: async (parameters) => {
     const { format, sampleBy, assistantOnlyLoss } = parameters;
     return { tokenizer: await openChatTokenizer(parameters), format, sampleBy, assistantOnlyLoss };
   },
-  isPacked,
-  packsByDefault: ({ packing }) => packing === undefined,
-  samples(corpus, options, parameters) {
-    if (isPacked(parameters)) return packedSamples(corpus, options);
-    // Only position ids tell a model where a row ends and the padding begins.
-    if (dependsOnRowLength(options.tokenizer, options.sequenceLength))
-      return packedSamples(corpus, { ...options, maxDocuments: 1 });
-    return paddedSamples(corpus, options);
+  settings: async ({ packing }) => ({ packing }),
+  async decide(parameters, opened, kept) {
+    const hasChats = opened.sources.some(({ corpus, isValidation }) => !isValidation && usesChatTemplate(corpus));
+    const find = async () => await untrainedMarkers(await openLanguageModel(parameters), parameters.lora);
+    const trainedTokenIds = kept.trainedTokenIds ?? (hasChats ? await whileWaiting(find()) : []);
+    return { trainedTokenIds, promptRows: promptRowsOf(opened) };
+  },
+  async samples(parameters) {
+    return ({ corpus }, options) => {
+      // Only position ids tell a model where a row ends and the padding begins.
+      const needsPositions = dependsOnRowLength(options.tokenizer, options.sequenceLength);
+      if (isPacked(parameters)) return packedSamples(corpus, options);
+      return needsPositions ? packedSamples(corpus, { ...options, maxDocuments: 1 }) : paddedSamples(corpus, options);
+    };
   },
 });
 
@@ -63,7 +66,7 @@ export default defineTraining({
       error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
     }),
   async model(tf, parameters) {
-    const { shape } = await text.describe(parameters);
+    const { shape } = await text.plan(parameters);
     if (isPacked(parameters)) return await build(tf, parameters, { ...shape, packed: true });
     const hasPositions = dependsOnRowLength(await openChatTokenizer(parameters), shape.sequenceLength);
     return await build(tf, parameters, { ...shape, packed: hasPositions, ...(hasPositions && { maxDocuments: 1 }) });
@@ -74,7 +77,7 @@ export default defineTraining({
     const dataset = await text.training(context);
     const message = 'validation data: none, and so no completions, as validationSplit is 0';
     if (context.parameters.validationSplit === 0) addSummary(message);
-    const { markers } = await builderOf(context.parameters, dataScope().text?.hasChats);
+    const { markers } = await builderOf(context.parameters);
     if (markers.length > 0) {
       const cause = `the base model has not learned the end token ${quoted(markers[0]!)}`;
       addSummary(`${cause}, so LoRA also trains the rows of ${markers.map(quoted).join(', ')}`);
@@ -90,13 +93,13 @@ export default defineTraining({
   },
 });
 
-async function builderOf(parameters: Parameters, hasChats = false) {
-  return await withTrainedMarkers(await openLanguageModel(parameters), { lora: parameters.lora, hasChats });
+async function builderOf(parameters: Parameters) {
+  const { trainedTokenIds } = await text.plan(parameters);
+  return withTrainedMarkers(await openLanguageModel(parameters), parameters.lora, trainedTokenIds);
 }
 
 async function build(tf: Tf, parameters: Parameters, options: BuildOptions) {
-  const { hasChats } = await text.describe(parameters);
-  return (await builderOf(parameters, hasChats)).build(tf, { ...options, ...buildOptions(parameters) });
+  return (await builderOf(parameters)).build(tf, { ...options, ...buildOptions(parameters) });
 }
 
 async function completions(parameters: Parameters): Promise<CompletionOptions> {
@@ -134,42 +137,30 @@ function promptOf(document: Document): string {
   }
 }
 
-/**
- * Returns the first three validation documents of the first source that has any. Only documents with the same `kind` as
- * the first document are returned, because the chat template is applied either to all prompts or to none.
- */
+/** Returns the places of the first validation rows of the first source that has any. */
+function promptRowsOf({ sources, validation: [part] }: OpenedText): DataPlan['promptRows'] {
+  if (part === undefined) return [];
+  const { fileIndices, offsets, splitHashes } = part.corpus;
+  const source = sources.findIndex(({ files }) => files === part.files);
+  const rows = offsets.keys().filter((row) => part.includes(row) && !Number.isNaN(splitHashes[row]));
+  return Array.from(rows.take(sampleCount), (row) => ({ source, fileIndex: fileIndices[row]!, offset: offsets[row]! }));
+}
+
+/** Reads the plan's `promptRows` again. They get one kind, because the chat template applies to all prompts or none. */
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
-  const { validated } = await text.describe(parameters);
-  if (validated === undefined) return [];
-  const { source, rowFormat, includes } = validated;
-  const { maxRows = Infinity } = source;
-  const { sampleBy = 'line' } = parameters;
-  const rowOptions = { columns: columnsOf(rowFormat), sampleBy, skip() {} };
+  const plan = await text.plan(parameters);
+  const { promptRows = [] } = plan;
+  if (promptRows.length === 0) return [];
+  const { files, options } = (await text.locate(parameters, plan))[promptRows[0]!.source]!;
   const tokenizer = await openChatTokenizer(parameters);
-  let template: ChatTemplate | undefined;
-  const isTemplated = (prompt: string, answer: string) =>
-    (template ??= new ChatTemplate(tokenizer.chatTemplate!, tokenizer)).isAppliedTo(prompt, answer);
+  const template = () => new ChatTemplate(tokenizer.chatTemplate!, tokenizer);
   const documents: Document[] = [];
-  let index = 0;
-  for (const file of await openFiles(locationOf(source), textExtensions, {}, { isValidation: true })) {
-    let detected: TextFormat | undefined;
-    for await (const { value, isCsv } of readRows(file, rowOptions)) {
-      let example: Document | { kind: 'untrained' };
-      try {
-        detected ??= detectFormat(value, rowFormat);
-        if (detected === undefined) continue;
-        example = exampleOf(new Cells(value, { ...rowFormat, isCsv }), detected, {
-          ...rowFormat,
-          isTemplated,
-        }) as typeof example;
-      } catch {
-        continue; // The dataset counts and reports it.
-      }
-      if (includes(index) && example.kind !== 'untrained' && example.kind === (documents[0] ?? example).kind)
-        documents.push(example);
-      index += 1;
-      if (documents.length === 3 || index === maxRows) return documents;
+  for (const [fileIndex, places] of Map.groupBy(promptRows, (place) => place.fileIndex)) {
+    for await (const { value, rowFormat, offset } of fileRows(files[fileIndex]!, options)) {
+      if (!places.some((place) => place.offset === offset)) continue;
+      documents.push(exampleOf(new Cells(value, rowFormat), { ...rowFormat, template }) as Document);
+      if (offset === places.at(-1)!.offset) break;
     }
   }
-  return documents;
+  return documents.filter(({ kind }) => kind === documents[0]!.kind);
 }

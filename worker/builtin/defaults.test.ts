@@ -1,21 +1,16 @@
 import assert from 'node:assert/strict';
 import { cpSync, mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { setEnvironmentData } from 'node:worker_threads';
-import type { Layout } from '../checkpoint/format.ts';
-import { defaultsOfCheckpoint } from '../checkpoint/resumed-defaults.ts';
 import { buildTraining } from '../compile/build.ts';
 import { splitHashOf } from '../data/content-split.ts';
 import type { PackedDataset } from '../data/corpus/sequence.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { answerOwnQuestions } from '../io/rank0.ts';
 import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
-import { resumedSpellings } from './resumed-job.ts';
 
 /** The tokens of the test model, by id. `$` is EOS. */
 const alphabet = '$ abcdefghijklmnopqrstuvwxyz.,?-';
@@ -60,7 +55,7 @@ describe('the defaults of the programs for text', function () {
     };
     const [training, validation] = [await read(program.data), await read(program.validation?.data)];
     const summary = Array.from(scope.summaries.values(), ({ message, warning }) => `${message} ${warning ?? ''}`);
-    return { training, validation, summary: summary.join('\n'), newDefaults: [...scope.newDefaults].join('\n') };
+    return { training, validation, summary: summary.join('\n') };
   }
 
   describe('for long rows', () => {
@@ -138,37 +133,6 @@ describe('the defaults of the programs for text', function () {
       }
     });
 
-  describe('in a job that resumes', () => {
-    const resumeFrom = (aspects: object, parameters = {}, classes: string[] = []) => {
-      const layout = { identity: { aspects, parameters }, model: { metadata: { classes } } } as unknown as Layout;
-      answerOwnQuestions({ resumedDefaults: async () => JSON.stringify(defaultsOfCheckpoint(layout)) });
-    };
-    afterEach(() => setEnvironmentData('hayate:rank0', undefined));
-
-    it('keep the length at which 0.7 has cut the rows, also from later checkpoints', async () => {
-      const given = { data: write([{ prompt: 'q', completion: 'a'.repeat(4999) }]), validationSplit: 0 };
-      for (const aspects of [{}, { defaults: '2', longRows: 'cut' }]) {
-        resumeFrom(aspects);
-        const { summary, newDefaults } = await open(given);
-        assert.match(summary, /0 kept, 1 cut, 0 dropped.* of 4,096 tokens.*a sequenceLength of 5000 would keep all/);
-        assert.match(newDefaults, /this one keeps sequenceLength: 4096/);
-      }
-      for (const [aspects, parameters] of [[{ defaults: '2' }], [{}, { sequenceLength: 'digest' }]]) {
-        resumeFrom(aspects!, parameters);
-        assert.match((await open(given)).summary, /1 kept, 0 cut, 0 dropped.* of 5,120 tokens/);
-      }
-    });
-
-    it('keep both spellings of a class if the saved model has an output for each', async () => {
-      const classes = ['cafe\u0301', 'caf\u00e9', 'tea'];
-      resumeFrom({}, {}, classes);
-      assert.deepEqual(await resumedSpellings(classes.toReversed()), classes);
-      assert.equal(await resumedSpellings([...classes, 'milk']), undefined);
-      resumeFrom({ defaults: '2' }, {}, classes.slice(1));
-      assert.equal(await resumedSpellings(classes), undefined);
-    });
-  });
-
   describe('for evaluation data', () => {
     it('leave the files of validationData out of a folder, unless it has no others', async () => {
       write([{ text: 'ab' }], 'all/rows.jsonl');
@@ -215,8 +179,6 @@ describe('the defaults of the programs for text', function () {
     const chatTemplate = server.path('model/chat_template.jinja');
     const data = [path, { path, format: 'prompt-completion' }];
     assert.deepEqual((await open({ data, chatTemplate, validationSplit: 0 })).training, ['q.b.', 'qb']);
-    const { newDefaults } = await open({ data: path, chatTemplate, validationSplit: 0 });
-    assert.match(newDefaults, /1 row with strings that get chatTemplate \(for the old behavior, remove chatTemplate/);
   });
 
   it('read a whole file as one document with sampleBy', async () => {

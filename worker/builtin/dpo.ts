@@ -24,8 +24,11 @@ const data = textData<Parameters>({
     tokenizer: await openChatTokenizer(parameters),
     format: 'preference',
   }),
-  isPacked: () => true,
-  samples: (corpus, options, { beta }) => withWeights(pairedSamples(corpus, options), beta),
+  settings: async () => ({ packing: true }),
+  samples:
+    async ({ beta }) =>
+    ({ corpus }, options) =>
+      withWeights(pairedSamples(corpus, options), beta),
 });
 
 /** Direct preference optimization (Rafailov et al., 2023) with the sigmoid loss, like TRL's `DPOTrainer`. */
@@ -33,7 +36,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
-    const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
+    const options = { ...(await data.plan(parameters)).shape, packed: true, ...buildOptions(parameters) };
     // If training starts from a LoRA adapter, keep the adapter unmerged in the reference model. The policy shares the
     // reference model's base weights, and merging would change those weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
@@ -53,7 +56,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const tokens = batchSize * (await data.describe(parameters)).shape.sequenceLength;
+    const tokens = batchSize * (await data.plan(parameters)).shape.sequenceLength;
     return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
   },
   maxSkippedSamples,

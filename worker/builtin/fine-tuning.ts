@@ -1,10 +1,8 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
-import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
-import { groupedByCase } from '../data/labels/class-names.ts';
-import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../data/scope.ts';
+import type { Split } from '../data/plan/split.ts';
+import { addSummary } from '../data/scope.ts';
 import { quantizations } from '../engine/quantized-matrix.ts';
-import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
@@ -134,86 +132,28 @@ export function validationSchedule(parameters: Parameters) {
   return validationSplit !== 0 && { ...interval, ...(patience !== undefined && { patience, minDelta }) };
 }
 
-export type Split = 'training' | 'validation';
-
-/**
- * Splits `data` by content, and records the split for the job's warnings and checkpoints.
- * @param key identifies the data among the values that a rank's threads share
- * @param hashes returns the split hashes of all rows or images of `data`
- * @param highestOfClasses for each class of a classifier, the highest hash of its rows
- * @throws ProgramError if there are too few distinct rows
- */
-export function splitData(
-  { validationData, validationSplit = 0.1 }: Parameters,
-  noun: 'row' | 'image',
-  key: unknown,
-  hashes: () => Float64Array[],
-  highestOfClasses: readonly number[] = [],
-) {
-  const sorted = sharedAcrossThreads(JSON.stringify(['split hashes', key]), () => sortedHashes(hashes()));
-  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun, highestOfClasses);
-  const { lowestTrainedHash, validatedHashes, keptHashes, warning } = split;
-  if (keptHashes !== undefined) noteNewDefault(`the split keeps a ${noun} of every class for training`);
-  const scope = dataScope();
-  scope.split = split;
-  if (warning !== undefined) {
-    const trained = formatInteger(sorted.length - validatedHashes.length);
-    const message = `split of the ${noun}s: ${trained} for training, ${formatInteger(validatedHashes.length)} for validation`;
-    scope.summaries.set('split', { message, warning, sample: undefined });
-  }
-  return {
-    splitOf: (hash: number): Split => (hash < lowestTrainedHash && !keptHashes?.has(hash) ? 'validation' : 'training'),
-    isInData: (hash: number) => includesHash(sorted, hash),
-  };
-}
-
-/**
- * Records which classes of a classifier have rows in a split, for {@link warnOfUnvalidatedClasses}.
- * @param sizes the number of rows of each class, in one source
- */
-export function recordClassSizes(split: Split, classes: readonly string[], sizes: readonly number[]): void {
-  const recorded = (dataScope().classesWithRows ??= { training: new Set(), validation: new Set() });
-  for (const [label, name] of classes.entries()) if (sizes[label]! > 0) recorded[split].add(name);
-}
-
-/**
- * Throws ProgramError if two classes differ only in case, which is usually a typo, but not for letters.
- * @param where names the data in the message
- * @param named lists of classes that were named on purpose, such as those of the base model
- */
-export function refuseAlikeClasses(
-  classes: readonly string[],
-  where: string,
-  named: readonly (readonly string[])[],
-): void {
-  const groups = groupedByCase(classes);
-  const isIntended = (names: string[]) => named.some((list) => names.every((name) => list.includes(name)));
-  const alike = groups.find((names) => names.length > 1 && !isIntended(names));
-  if (alike === undefined) return;
-  const problem = `${where} has the classes ${alike.map(quoted).join(' and ')}, which differ only in case`;
-  const merged = groups.map(([first]) => first!);
-  const advice = `if they are one class, set ${classesLine(merged)}; if not, set ${classesLine(classes)}`;
-  throw new ProgramError('badData', `${problem}; ${advice}`);
-}
-
-const maxClassesInLine = 20;
-
-/** Writes the parameter `classes` as a line of a manifest. */
-export function classesLine(classes: readonly string[]): string {
-  const listed = classes.slice(0, maxClassesInLine).map(quoted);
-  return `classes: [${listed.join(', ')}${classes.length > listed.length ? ', …' : ''}]`;
-}
+export const validationSizeOf = ({ validationData, validationSplit = 0.1 }: Parameters): number =>
+  validationData === undefined ? validationSplit : 0;
 
 const maxNamedClasses = 5;
 
-/** Warns of the classes that are trained but never validated. Call it once the sources of both splits are open. */
-export function warnOfUnvalidatedClasses({ validationData }: Parameters, noun: 'row' | 'image'): void {
-  const { training, validation } = dataScope().classesWithRows!;
-  const lacking = [...training.difference(validation)];
+/**
+ * Warns of the classes that are trained but never validated.
+ * @param sizes for each split, and each of its sources, the number of rows of each class
+ */
+export function warnOfUnvalidatedClasses(
+  { validationData }: Parameters,
+  noun: 'row' | 'image',
+  classes: readonly string[],
+  sizes: Record<Split, readonly (readonly number[])[]>,
+): void {
+  const hasRows = (split: Split, at: number) => sizes[split].some((ofSource) => ofSource[at]! > 0);
+  const lacking = classes.filter((_, at) => hasRows('training', at) && !hasRows('validation', at));
   if (lacking.length === 0) return;
   const names = lacking.slice(0, maxNamedClasses).map((name) => quoted(name.slice(0, 24)));
   if (lacking.length > maxNamedClasses) names.push('…');
-  const share = `${formatInteger(lacking.length)} of the ${formatInteger(training.size)} trained classes`;
+  const trained = classes.filter((_, at) => hasRows('training', at));
+  const share = `${formatInteger(lacking.length)} of the ${formatInteger(trained.length)} trained classes`;
   const message = `validation data: no ${noun}s of ${share} (${names.join(', ')})`;
   const advice =
     validationData === undefined

@@ -24,16 +24,18 @@ const data = textData<Parameters>({
     format: 'preference',
     scoresPairs: true,
   }),
-  isPacked: ({ packing = true }) => packing,
-  packsByDefault: ({ packing }) => packing === undefined,
-  samples(corpus, options, { centerRewardsCoefficient }, { shape: { maxDocuments: slots = 1 } }): IndexedDataset {
-    const { numSamples, getItem } = rankedSamples(corpus, options, slots);
-    const withCentering = (index: number) => {
-      const { x, y } = getItem(index);
-      return { x, y: { ...y, centering: new Float32Array(slots).fill(centerRewardsCoefficient) } };
-    };
-    return { numSamples, getItem: withCentering };
-  },
+  settings: async ({ packing }) => ({ packing }),
+  samples:
+    async ({ centerRewardsCoefficient }, { maxDocuments }) =>
+    ({ corpus }, options): IndexedDataset => {
+      const slots = maxDocuments ?? 1;
+      const { numSamples, getItem } = rankedSamples(corpus, options, slots);
+      const withCentering = (index: number) => {
+        const { x, y } = getItem(index);
+        return { x, y: { ...y, centering: new Float32Array(slots).fill(centerRewardsCoefficient) } };
+      };
+      return { numSamples, getItem: withCentering };
+    },
 });
 
 /** Trains a decoder to score the chosen answer of a pair above the rejected one, like TRL's `RewardTrainer`. */
@@ -41,7 +43,7 @@ export default defineTraining<Parameters, Targets>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, config } = await openDecoder(parameters);
-    const { sequenceLength, maxDocuments: pairs = 1 } = (await data.describe(parameters)).shape;
+    const { sequenceLength, maxDocuments: pairs = 1 } = (await data.plan(parameters)).shape;
     const isRewardModel = isTextClassifier(config) && labelsOfConfig(config).length === 1;
     const model = build(tf, {
       sequenceLength,
@@ -65,7 +67,7 @@ export default defineTraining<Parameters, Targets>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-3 : 1e-4) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const { maxDocuments: pairs = 1 } = (await data.describe(parameters)).shape;
+    const { maxDocuments: pairs = 1 } = (await data.plan(parameters)).shape;
     const zeros = () => new Float32Array(batchSize * pairs);
     return { y: { isPair: zeros(), margins: zeros(), centering: zeros() } };
   },

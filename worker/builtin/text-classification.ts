@@ -1,29 +1,29 @@
 import { z } from 'zod';
-import { itemsOf } from '../data/corpus/classified-rows.ts';
+import { pairColumn } from '../data/corpus/classified-rows.ts';
 import { classifiedSamples } from '../data/corpus/scored-samples.ts';
+import { indicesOf, noLabel } from '../data/labels/class-labels.ts';
 import { normalizedLabel } from '../data/labels/class-names.ts';
+import { listFormats } from '../data/labels/label-readings.ts';
+import { type Labels, labelSizesOf, labelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
+import { targetsOf } from '../data/labels/label-targets.ts';
+import { planTask, type Task } from '../data/labels/task.ts';
 import { sourceOf } from '../data/tokenizer/tokenizer.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import type { Json } from '../models/hugging-face/config.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
 import { defineTraining, type Loss, type Metrics } from '../program/define.ts';
 import { problemTypes } from '../program/pretrained.ts';
-import { indicesOf, noLabel } from './class-labels.ts';
 import {
   buildOptions,
   checkCombinations,
   classesParameter,
   maxSkippedSamples,
   optimizer,
-  recordClassSizes,
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
-import { listFormats, type Problem, readLabels } from './label-readings.ts';
-import { targetsOf } from './label-targets.ts';
-import { resumedDefaults, resumedSpellings } from './resumed-job.ts';
-import { type Labels, openScorer, textData, textParameters } from './text.ts';
-import { classesOfLabels, withItemsOfLists } from './text-classes.ts';
+import { type OpenedSource, openScorer, type TextPart, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
   textColumn: z.string('must name one column; the second text of a pair is textPairColumn').default('text'),
@@ -54,32 +54,51 @@ const data = textData<Parameters>({
       ],
     },
   }),
-  isPacked: async (parameters) => (await openScorer(parameters)).isDecoder && parameters.packing !== false,
-  packsByDefault: ({ packing }) => packing === undefined,
-  maxLength: modelMaxLength,
-  async samples(corpus, options, parameters, { labels, split, shape }) {
-    const { outputs, ...problem } = await taskOf(parameters, labels);
-    const { doubts, classSizes, ...targets } = targetsOf({
+  async settings(parameters) {
+    const { isDecoder } = await openScorer(parameters);
+    return { packing: isDecoder && parameters.packing, cutLength: await modelMaxLength(parameters) };
+  },
+  async decide(parameters, { sources }, kept) {
+    if (kept.layouts === undefined) for (const source of sources) refuseUnusedPair(parameters, source);
+    const { config } = (await openScorer(parameters)).model;
+    const outputs = isTextClassifier(config) ? labelsOfConfig(config) : [];
+    const head = { outputs, names: pretrainedLabels(config) ?? [], problemType: config['problem_type'] };
+    const { classes, problemType, listFormat, labelColumn } = parameters;
+    const where = `column ${labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
+    const labels = labelsOfSources(sources);
+    const request = { labels, where, labelColumn, classes, problemType, listFormat, head, isCut: isCut(parameters) };
+    return { task: planTask(request, kept.task) };
+  },
+  async samples(parameters, plan, text, split) {
+    const { outputs: classes, ...problem } = plan.task as Task;
+    const written = withItemsOfLists(labelsOfSources(text.sources));
+    const areClassesGiven = parameters.classes !== undefined;
+    const common = {
       ...problem,
-      classes: outputs,
-      areClassesGiven: parameters.classes !== undefined,
-      source: corpus,
-      scores: corpus.scores,
-      written: problem.reading === 'set' ? withItemsOfLists(labels) : labels,
-      name: options.name,
+      classes,
+      areClassesGiven,
+      written,
       labelColumn: parameters.labelColumn,
       isCut: isCut(parameters),
-    });
+    };
+    const targetsIn = ({ corpus, name }: TextPart) =>
+      targetsOf({ ...common, source: corpus, scores: corpus.scores, name });
+    const sizesIn = (part: TextPart) => targetsIn(part).classSizes?.(labelSizesOf(part.corpus, part.includes)) ?? [];
     const maxLength = await modelMaxLength(parameters);
-    if (options.sequenceLength > maxLength)
-      doubts.push(
-        `a pipeline with truncation cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`,
-      );
-    const warning = doubts.length > 0 ? doubts.join('; ') : undefined;
-    const slots = (await openScorer(parameters)).isDecoder ? (shape.maxDocuments ?? 1) : undefined;
-    const { labelSizes, ...dataset } = classifiedSamples(corpus, options, { ...targets, warning }, slots);
-    recordClassSizes(split, outputs, classSizes?.(labelSizes) ?? []);
-    return { ...dataset, classes: outputs };
+    const slots = (await openScorer(parameters)).isDecoder ? (plan.maxDocuments ?? 1) : undefined;
+    return (part, options) => {
+      const targets = targetsIn(part);
+      if (options.sequenceLength > maxLength)
+        targets.doubts.push(
+          `a pipeline with truncation cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`,
+        );
+      const dataset = classifiedSamples(part.corpus, options, targets, slots);
+      if (split === 'validation' && part === text.validation.at(-1)) {
+        const sizes = { training: text.training.map(sizesIn), validation: text.validation.map(sizesIn) };
+        warnOfUnvalidatedClasses(parameters, 'row', classes, sizes);
+      }
+      return { ...dataset, classes };
+    };
   },
 });
 
@@ -88,8 +107,8 @@ export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { model, isDecoder } = await openScorer(parameters);
-    const { shape, labels } = await data.describe(parameters);
-    const { outputs, problemType } = labels ? await taskOf(parameters, labels) : assumedTask(parameters);
+    const { shape, task } = await data.plan(parameters);
+    const { outputs, problemType } = task ?? assumedTask(parameters);
     const packing = isDecoder && { packed: true, maxDocuments: shape.maxDocuments ?? 1 };
     return model.build(tf, { ...shape, ...packing, labels: outputs, problemType, ...buildOptions(parameters) });
   },
@@ -99,11 +118,7 @@ export default defineTraining({
   data: data.training,
   maxSkippedSamples,
   validation: {
-    async data({ parameters }) {
-      const dataset = await data.validation({ parameters });
-      warnOfUnvalidatedClasses(parameters, 'row');
-      return dataset;
-    },
+    data: data.validation,
     onStart: true,
     schedule: validationSchedule,
   },
@@ -131,43 +146,23 @@ async function modelMaxLength(parameters: Parameters): Promise<number> {
 
 const isCut = (parameters: Parameters) => parameters.data.some(({ maxRows }) => maxRows !== undefined);
 
-interface Task extends Problem {
-  /** The names of the model's outputs. */
-  outputs: string[];
-}
-
 /** Stands in if the data cannot be read, so that a dry run can still build a model. */
 function assumedTask({ classes, problemType = 'single_label_classification', labelColumn }: Parameters) {
   return { problemType, outputs: classes ?? (problemType === 'regression' ? [labelColumn] : ['LABEL_0', 'LABEL_1']) };
 }
 
-/** @throws ProgramError if the labels have no reading, or several */
-async function taskOf(parameters: Parameters, labels: Labels): Promise<Task> {
-  const { classes, labelColumn, problemType, listFormat } = parameters;
-  const { config } = (await openScorer(parameters)).model;
-  const column = `${labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
-  const ofBase = isTextClassifier(config) ? labelsOfConfig(config) : [];
-  // Hayate 0.7 replaced a head with one output, and a job that it has started keeps its classes.
-  const keepsOutput = ofBase.length === 1 && ((await resumedDefaults()).classes?.length ?? 1) === 1;
-  const hasNames = classes !== undefined || labels.declared.length > 0;
-  const baseOutput = keepsOutput ? outputKindOf(config) : undefined;
-  const problem = readLabels({ rows: labels.rows, column, problemType, listFormat, hasNames, baseOutput });
-  switch (problem.reading) {
-    case 'score':
-      return { ...problem, outputs: ofBase.length === 1 ? ofBase : [labelColumn] };
-    case 'vector': {
-      const items = itemsOf(labels.found[0]!);
-      const fitsBase = ofBase.length === items.length && config['problem_type'] === problem.problemType;
-      return { ...problem, outputs: classes ?? (fitsBase ? ofBase : indicesOf(items)) };
-    }
-    case 'class':
-    case 'set': {
-      const written = problem.reading === 'set' ? withItemsOfLists(labels) : labels;
-      const request = { column: `column ${column}`, known: pretrainedLabels(config) ?? [], isCut: isCut(parameters) };
-      const given = classes ?? (await resumedSpellings([...written.rows.keys()]));
-      return { ...problem, outputs: given ?? classesOfLabels(written, request) };
-    }
-  }
+function labelsOfSources(sources: readonly OpenedSource[]): Labels {
+  const tablesOf = (isValidation: boolean) =>
+    sources.flatMap((each) => (each.isValidation === isValidation ? each.corpus : []));
+  return labelsOf(tablesOf(false), tablesOf(true));
 }
 
-const outputKindOf = (config: Json) => (config['problem_type'] === 'regression' ? 'regression' : 'logit');
+/** The names that popular datasets give to the column with a pair's second text. */
+const usualPairColumns = [pairColumn, 'hypothesis', 'sentence2', 'question2', 'text2'];
+
+function refuseUnusedPair({ textPairColumn }: Parameters, { source, corpus }: OpenedSource): void {
+  const unused = corpus.unused.find((name) => usualPairColumns.includes(name.toLowerCase()));
+  if (unused === undefined || (textPairColumn ?? source.columns?.[pairColumn]) !== undefined) return;
+  const advice = `to classify both texts, set textPairColumn: ${unused}; to ignore it, set textPairColumn: false`;
+  throw new ProgramError('badData', `the column ${unused} looks like the second text of a pair; ${advice}`);
+}

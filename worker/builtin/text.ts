@@ -1,44 +1,37 @@
-import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
-import { isClass } from '../data/corpus/classified-rows.ts';
 import { type Corpus, usesChatTemplate } from '../data/corpus/corpus.ts';
-import type { RowFormat, TextFormat } from '../data/corpus/documents.ts';
-import {
-  countPacked,
-  hasPairs,
-  packedShape,
-  rowLengthsOf,
-  type SampleOptions,
-  type SampleShape,
-} from '../data/corpus/samples.ts';
-import { groupedHashes } from '../data/corpus/split-hashes.ts';
-import { openCorpus } from '../data/corpus/text-dataset.ts';
-import { type FileRole, openFiles } from '../data/files/files.ts';
+import { hasPairs, rowLengthsOf, type SampleOptions } from '../data/corpus/samples.ts';
+import { type CorpusOptions, openCorpus, refuseFlagsAsLabel } from '../data/corpus/text-dataset.ts';
+import { type DataFile, type FileRole, openFiles } from '../data/files/files.ts';
 import { textExtensions } from '../data/files/rows.ts';
-import { distinctNames } from '../data/labels/class-names.ts';
-import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
-import { SkipBudget } from '../data/sample-error.ts';
+import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
+import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
 import {
-  addSummary,
-  dataScope,
-  noteNewDefault,
-  sharedAcrossThreads,
-  type TrainingText,
-  withScope,
-} from '../data/scope.ts';
-import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
-import { DataUnavailableError } from '../errors/data-unavailable.ts';
+  type Part,
+  planLength,
+  planShape,
+  type SampleShape,
+  type ShapeSettings,
+  shorterLengthsOf,
+  usualLengths,
+} from '../data/plan/sample-shape.ts';
+import { type Division, divide, groupedHashes, type Split, type SplitRule, splitOf } from '../data/plan/split.ts';
+import { addSummary, dataScope, sharedAcrossThreads, type TrainingText } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import { causalModelTypes, contextLengthOf, modelError } from '../models/hugging-face/config.ts';
 import { classesOfModel } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier } from '../models/hugging-face/select-head.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
-import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
-import { resumedDefaults } from './resumed-job.ts';
-import { longestToFit, looserPacking, shorterLengthsOf } from './sample-shape.ts';
+import { fineTuningParameters, openModel, validationSizeOf } from './fine-tuning.ts';
+import { agreedPlan, planOf, reportedSplit } from './shared-plan.ts';
 import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
+
+/*
+ * The way of a row in the four text programs: `locate` finds the files, `openCorpus` reads and tokenizes them, `decide`
+ * makes the data plan, `partsOf` splits the rows, and the program's `samples` packs them.
+ */
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
@@ -72,305 +65,223 @@ export async function openScorer(parameters: Parameters) {
 
 export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;
 
-/** The classes of the training data. */
-export interface Labels {
-  /** The distinct labels of the rows. */
-  found: readonly string[];
-  /** The number of rows with each label, as it is written. */
-  rows: ReadonlyMap<string, number>;
-  /** The classes that the files name in their metadata. */
-  declared: readonly string[];
-  /** The lists of classes in the metadata of the training files, followed by those of the validation files. */
-  lists: readonly (readonly string[])[];
-}
-
-interface SampleContext {
-  labels: Labels;
-  split: Split;
-  /** The shape that the model is built for. The samples may have a lower `maxDocuments`. */
-  shape: SampleShape;
-}
-
-interface TextTask<P> {
-  corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
-  isPacked: (parameters: P) => boolean | Promise<boolean>;
-  /** Whether the rows are packed although the user has not asked for packing. Default: false. */
-  packsByDefault?: (parameters: P) => boolean;
-  /** A further limit of the default `sequenceLength`. If it is set, longer rows are cut, as a classifier's are. */
-  maxLength?: (parameters: P) => Promise<number>;
-  samples: (
-    corpus: Corpus,
-    options: SampleOptions,
-    parameters: P,
-    context: SampleContext,
-  ) => IndexedDataset | Promise<IndexedDataset>;
-}
-
-/**
- * The usual limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut
- * anywhere.
- */
-const maxTextLength = 1024;
-const maxRowLength = 4096;
-
-interface DataDescription {
-  shape: SampleShape;
-  /** `hasChats`, `labels` and `validated` are missing if the data cannot be read. */
-  hasChats?: boolean | undefined;
-  labels?: Labels;
-  /** The first source that has validation rows. `includes` tells which of its rows they are. */
-  validated?: { source: Source; rowFormat: RowFormat; includes: (row: number) => boolean } | undefined;
-}
-
-export function textData<P extends Parameters>(task: TextTask<P>) {
-  /** Opens the data sources. Rows are split before packing, so no document is in both training and validation data. */
-  async function open(parameters: P) {
-    const common = await task.corpusOptions(parameters);
-    const rowFormatOf = ({ format, columns, maxRows }: Source): RowFormat => ({
-      format: format ?? common.format,
-      columns,
-      maxRows,
-      isBuiltin: true,
-      // A source's own format keeps its strings plain, in a mixture whose other sources need the template.
-      appliesTemplate: parameters.chatTemplate !== undefined && format !== 'prompt-completion',
-    });
-    const openAll = (sources: readonly Source[], role: FileRole) =>
-      Array.fromAsync(sources, async (source, at) => {
-        const { format, ...others } = rowFormatOf(source);
-        const opened = await openCorpus(locationOf(source), { ...common, format, ...others }, role);
-        const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
-        const suffix = sources.length > 1 ? ` ${at + 1} (${name})` : '';
-        return { ...opened, source, format, weight: source.weight, suffix };
-      });
-    const unsplit = await openAll(parameters.data, { heldOut: await filesOf(parameters.validationData ?? []) });
-    const validationData = await openAll(parameters.validationData ?? [], { isValidation: true });
-    const corpora = unsplit.map(({ corpus }) => corpus);
-    const allCorpora = [...corpora, ...validationData.map(({ corpus }) => corpus)];
-    const isText = corpora.every(({ formats }) => formats.join() === 'text');
-    const { padded, maxLength, neverCuts, cutsAtUsualLength } = await lengthsOf(
-      parameters,
-      allCorpora,
-      isText,
-      await task.maxLength?.(parameters),
-    );
-
-    const key = [corpora.map(({ checksum, numRows }) => [checksum, numRows]), neverCuts && padded.sequenceLength];
-    const hashes = splitHashesOf(parameters, corpora, key, neverCuts ? padded.sequenceLength : Infinity);
-    const data = unsplit.map((opened, at) => ({ ...opened, splitHashes: hashes[at]! }));
-    const classes = classStatisticsOf(corpora);
-    const { splitOf, isInData } = splitData(parameters, 'row', key, () => hashes, classes.highestHashes);
-    const text: TrainingText = { hasChats: corpora.some(usesChatTemplate), plainSources: plainSourcesAmong(data) };
-    if (cutsAtUsualLength) text.cutsAtUsualLength = true;
-    dataScope().text = text;
-    const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
-      sortedHashes(validationData.length === 0 ? [] : corpora.map(({ promptHashes }) => promptHashes)),
-    );
-    const separate = validationData.map((opened) => ({ ...opened, splitHashes: opened.corpus.splitHashes }));
-    const partsOf = (split: Split, shape: SampleShape) => {
-      const isSeparate = split === 'validation' && validationData.length > 0;
-      const isHeldOut = split === 'validation' && !isSeparate;
-      return (isSeparate ? separate : data).flatMap((opened) => {
-        const { corpus, splitHashes, tokenizer, files, source, weight, suffix } = opened;
-        const includes = (row: number) => isSeparate || splitOf(splitHashes[row]!) === split;
-        // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
-        const isInOtherSplit = splitHashes.length > 0 && !splitHashes.some((_, row) => includes(row));
-        if (isInOtherSplit && (isHeldOut || weight === undefined)) return [];
-        const trainedRows = isSeparate ? splitHashes.filter(isInData).length : 0;
-        const hasTrainedPrompt = (hash: number) => includesHash(promptsInTraining, hash);
-        const trainedPrompts = isSeparate ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
-        const name = `${split} data${suffix}`;
-        const options = {
-          name,
-          files,
-          tokenizer,
-          padId: 0,
-          neverCuts,
-          includes,
-          isHeldOut,
-          trainedRows,
-          trainedPrompts,
-          ...shape,
-        };
-        return { corpus, source, options, weight: isHeldOut ? undefined : weight };
-      });
-    };
-    const shape = (await task.isPacked(parameters)) ? commonShape(partsOf, padded, maxLength) : padded;
-    if (task.maxLength === undefined && !isText) text.shorterLengths = shorterLengthsFor(allCorpora, shape);
-    const labels = {
-      found: distinctNames(corpora.flatMap((corpus) => corpus.labels)),
-      rows: classes.rows,
-      declared: distinctNames(corpora.flatMap((corpus) => corpus.classLists.flat())),
-      lists: allCorpora.flatMap(({ classLists }) => classLists),
-    };
-    // With plain text or weights, the number of steps does not follow from the rows.
-    const hasOnlyRows = data.every(({ corpus, weight }) => !corpus.formats.includes('text') && weight === undefined);
-    const samples = async (split: Split) => {
-      const mayLoosen = split === 'training' && hasOnlyRows && task.packsByDefault?.(parameters);
-      const selected = partsOf(split, mayLoosen ? withEnoughSteps(partsOf, shape, key) : shape);
-      registerInput('rows', () => {
-        const hashes = selected.map(({ corpus, options }) =>
-          corpus.rowHashes.filter((_, row) => options.includes(row)),
-        );
-        // The validation data remains the same if its rows are reordered, or moved to another source.
-        if (selected[0]!.options.isHeldOut) return checksumOf(sortedHashes(hashes));
-        return selected.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
-      });
-      const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
-        dataset: await task.samples(corpus, options, parameters, { labels, split, shape }),
-        weight,
-      }));
-      return mixture(`${split} data`, parts);
-    };
-    const [first] = partsOf('validation', shape);
-    const validated = first && {
-      source: first.source,
-      rowFormat: { ...rowFormatOf(first.source), hasChats: first.corpus.hasChats },
-      includes: first.options.includes,
-    };
-    return { description: { shape, hasChats: text.hasChats, labels, validated }, samples };
-  }
-
-  /** Caches the results of `describe`, which is called each time the model is built for tracing. */
-  const descriptions = new WeakMap<P, Promise<DataDescription>>();
-
-  async function describe(parameters: P): Promise<DataDescription> {
-    const withoutData = async (error: unknown) => {
-      // Ignore data errors, so that `hayate validate` works without the data. The program's `data` function reports the
-      // errors later. But if a worker cannot reach the data, rethrow the error. The model's shape depends on the data,
-      // so a worker that went on without the data could build a different model than the other workers.
-      if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
-      const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
-      return { shape: { sequenceLength } };
-    };
-    // Skipped rows are not logged here, because the program's `data` logs them when it opens the same files.
-    const scope = { ...dataScope(), skip: new SkipBudget(parameters.maxSkippedSamples, () => {}).skip };
-    if (!descriptions.has(parameters))
-      descriptions.set(
-        parameters,
-        withScope(scope, () => open(parameters)).then(({ description }) => description, withoutData),
-      );
-    return await descriptions.get(parameters)!;
-  }
-
-  return {
-    describe,
-    training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
-    validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
-  };
-}
-
-interface OpenedSource {
+interface LocatedSource {
   source: Source;
-  /** The format that the user or the program has set. Undefined if the format was detected. */
-  format: TextFormat | undefined;
+  files: DataFile[];
+  options: CorpusOptions;
+  isValidation: boolean;
+  /** Tells the source from the others in messages. Empty if it is the only one. */
+  suffix: string;
+}
+
+export interface OpenedSource extends LocatedSource {
   corpus: Corpus;
   tokenizer: Tokenizer;
 }
 
-/** Lists the files of validation data. An error is left to the later call that reads them, after the training data. */
-async function filesOf(sources: readonly Source[]): Promise<string[]> {
-  const list = async (source: Source) =>
-    await openFiles(locationOf(source), textExtensions, {}, { isValidation: true });
-  const lists = await Array.fromAsync(sources, (source) => list(source).catch(() => []));
-  return lists.flat().map(({ name }) => name);
+export interface TextPart extends OpenedSource, Part {
+  /** The name of the part in messages, such as `training data`. */
+  name: string;
 }
 
-/**
- * Returns the length that fits the rows, and the length up to which packing may choose a longer one.
- * @param cutLength the length at which a classifier cuts its texts
- */
-async function lengthsOf(
-  parameters: Parameters,
-  corpora: readonly Corpus[],
-  isText: boolean,
-  cutLength: number | undefined,
-): Promise<{ padded: SampleShape; maxLength: number; neverCuts: boolean; cutsAtUsualLength?: true }> {
-  const { sequenceLength } = parameters;
-  if (sequenceLength !== undefined) return { padded: { sequenceLength }, maxLength: sequenceLength, neverCuts: false };
-  const contextLength = await withinContext(Infinity, parameters);
-  const usual = Math.min(isText ? maxTextLength : maxRowLength, contextLength, cutLength ?? Infinity);
-  const needed = Math.min(usual, roundedUp(Math.max(...corpora.map(longestOf))));
-  if (cutLength !== undefined) return { padded: { sequenceLength: needed }, maxLength: usual, neverCuts: false };
+export type TextPlan = DataPlan & SampleShape & { split: SplitRule };
 
-  const rowLengths = corpora.map(rowLengthsOf);
-  const hasLongRows = rowLengths.some((lengths) => lengths.some((length) => length > usual));
-  // Whole rows might not fit the memory with which the job has run so far.
-  if (hasLongRows && (await resumedDefaults()).cutsAtUsualLength) {
-    noteNewDefault(`a new job cuts no row, but this one keeps sequenceLength: ${usual} until you set another`);
-    return { padded: { sequenceLength: needed }, maxLength: usual, neverCuts: false, cutsAtUsualLength: true };
+/** The sources of `data` and then those of `validationData`, with their rows in each split. */
+export interface OpenedText extends Record<Split, TextPart[]> {
+  sources: OpenedSource[];
+}
+
+interface TextProgram<P> {
+  corpusOptions: (parameters: P) => Promise<CorpusOptions>;
+  settings: (parameters: P) => Promise<Pick<ShapeSettings, 'packing' | 'cutLength'>>;
+  /** Makes the decisions that only this program needs. */
+  decide?: (parameters: P, text: OpenedText, kept: DataPlan) => Promise<DataPlan>;
+  /** Returns the function that turns each part of `split` into samples. */
+  samples: (
+    parameters: P,
+    plan: TextPlan,
+    text: OpenedText,
+    split: Split,
+  ) => Promise<(part: TextPart, options: SampleOptions) => IndexedDataset>;
+}
+
+/** Builds a text program's functions for its data. */
+export function textData<P extends Parameters>(program: TextProgram<P>) {
+  const locate = async (parameters: P, plan: DataPlan) =>
+    await locateSources(parameters, await program.corpusOptions(parameters), plan);
+  const open = async (parameters: P, plan: DataPlan): Promise<OpenedSource[]> =>
+    await Array.fromAsync(await locate(parameters, plan), async (located) => ({
+      ...located,
+      ...(await openCorpus(located.files, located.options)),
+    }));
+
+  async function decide(parameters: P, kept: DataPlan, sources: OpenedSource[]): Promise<TextPlan> {
+    const corpora = sources.map(({ corpus }) => corpus);
+    if (kept.layouts === undefined) for (const corpus of corpora) refuseFlagsAsLabel(corpus, true);
+    const settings = {
+      ...(await program.settings(parameters)),
+      sequenceLength: parameters.sequenceLength,
+      contextLength: await contextOf(parameters),
+      length: dataScope().length,
+    };
+    const { split = 'byGroup' } = kept;
+    const needed = planLength(settings, corpora, kept);
+    const partsAt = (sequenceLength: number) => partsOf(parameters, sources, { ...needed, sequenceLength, split });
+    const rows = digestOf(corpora.map(({ checksum, numRows }) => [checksum, numRows]));
+    const shape = planShape(settings, needed, partsAt, { ...kept, hasSameRows: rows === kept.rows });
+    const layouts = corpora.map(({ formats, hasChats }) => ({ formats, hasChats }));
+    const own = await program.decide?.(parameters, partsAt(shape.sequenceLength), kept);
+    return { ...own, rows, layouts, ...shape, split };
   }
-  const longest = longestToFit(rowLengths, usual, contextLength);
-  const fitted = longest === undefined ? needed : Math.min(contextLength, roundedUp(longest));
-  return { padded: { sequenceLength: fitted }, maxLength: Math.max(usual, fitted), neverCuts: true };
-}
 
-function shorterLengthsFor(corpora: readonly Corpus[], { sequenceLength }: SampleShape) {
-  // A dataset is refused if no row keeps a trained token, and both sides of a pair need one.
-  const minLengthOf = (corpus: Corpus) =>
-    (hasPairs(corpus) ? 2 : 1) * corpus.firstLabels.reduce((least, at) => Math.min(least, at), Infinity);
-  const shorter = shorterLengthsOf(corpora.map(rowLengthsOf), Math.max(...corpora.map(minLengthOf)), sequenceLength);
-  return shorter.filter((each) => !mayReturnNanWithMask(each.sequenceLength));
-}
-
-/** Returns the hashes that split each corpus. A row above `maxLength` has none, so that it is never held out. */
-function splitHashesOf(
-  parameters: Parameters,
-  corpora: readonly Corpus[],
-  key: unknown,
-  maxLength: number,
-): Float64Array[] {
-  if (parameters.validationData !== undefined || parameters.validationSplit === 0)
-    return corpora.map(({ splitHashes }) => splitHashes);
-  return sharedAcrossThreads(JSON.stringify(['grouped hashes', key]), () => {
-    const grouped = groupedHashes(corpora);
-    if (grouped.some((hashes, at) => hashes.some((hash, row) => !Object.is(hash, corpora[at]!.splitHashes[row]))))
-      noteNewDefault(
-        'pairs with one prompt share a split, and chats with different system messages need not, so validation may have rows that were trained',
+  async function dataset(split: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {
+    let sources: OpenedSource[] | undefined;
+    const plan = await agreedPlan(parameters, async (kept) =>
+      decide(parameters, kept, (sources = await open(parameters, kept))),
+    );
+    sources ??= await open(parameters, plan);
+    const text = partsOf(parameters, sources, plan);
+    const contentSplit = reportedSplit(text.division, 'row');
+    const samplesOf = await program.samples(parameters, plan, text, split);
+    const trainingDocuments = split === 'training' ? plan.trainingDocuments : null;
+    if (trainingDocuments !== null)
+      addSummary(
+        `training data: a sample holds at most ${formatCount(trainingDocuments, 'row')}, so that the job has enough steps`,
       );
-    for (const [at, hashes] of grouped.entries())
-      rowLengthsOf(corpora[at]!).forEach((length, row) => length > maxLength && (hashes[row] = Number.NaN));
-    return grouped;
+    const maxDocuments = trainingDocuments ?? plan.maxDocuments ?? undefined;
+    registerInput('rows', () => digestOfRows(text[split], split));
+    const parts = text[split].map((part) => ({
+      dataset: samplesOf(part, { ...sampleOptionsOf(part, split, text, plan), maxDocuments }),
+      weight: part.weight,
+    }));
+    const planned = { plan, split: contentSplit, text: describeText(sources, plan) };
+    return { ...mixture(`${split} data`, parts), planned };
+  }
+
+  return {
+    locate,
+    /** Returns the plan, with the shape that the model is built for. */
+    async plan(parameters: P) {
+      const plan = await planOf(parameters, async (kept) => decide(parameters, kept, await open(parameters, kept)));
+      const assumedLength = parameters.sequenceLength ?? Math.min(usualLengths.text, await contextOf(parameters));
+      const shape = {
+        sequenceLength: plan.sequenceLength ?? assumedLength,
+        maxDocuments: plan.maxDocuments ?? undefined,
+      };
+      return { ...plan, shape };
+    },
+    training: ({ parameters }: { parameters: P }) => dataset('training', parameters),
+    validation: ({ parameters }: { parameters: P }) => dataset('validation', parameters),
+  };
+}
+
+const contextOf = async (parameters: Parameters) => contextLengthOf((await openModel(parameters)).config) ?? Infinity;
+
+/** Lists the files of each source. Those of `validationData` are left out of a folder of `data`. */
+async function locateSources(
+  parameters: Parameters,
+  common: CorpusOptions,
+  { layouts }: DataPlan,
+): Promise<LocatedSource[]> {
+  const list = (sources: readonly Source[], role: FileRole) =>
+    Array.fromAsync(sources, async (source, at) => {
+      const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
+      const files = await openFiles(locationOf(source), textExtensions, {}, role);
+      const suffix = sources.length > 1 ? ` ${at + 1} (${name})` : '';
+      return { source, files, suffix, isValidation: role.isValidation === true };
+    });
+  const validationData = await list(parameters.validationData ?? [], { isValidation: true });
+  const heldOut = validationData.flatMap(({ files }) => files.map(({ name }) => name));
+  return [...(await list(parameters.data, { heldOut })), ...validationData].map((located, at) => {
+    const { format, columns, maxRows } = located.source;
+    // A source's own format keeps its strings plain, in a mixture whose other sources need the template.
+    const appliesTemplate = parameters.chatTemplate !== undefined && format !== 'prompt-completion';
+    const own = { format: format ?? common.format, columns, maxRows, appliesTemplate, layout: layouts?.[at] };
+    return { ...located, options: { ...common, ...own, isBuiltin: true } };
   });
 }
 
-/** Adds up a classifier's labels over all sources. */
-function classStatisticsOf(corpora: readonly Corpus[]) {
-  const rows = new Map<string, number>();
-  const highest = new Map<string, number>();
-  for (const { labels, labelStatistics } of corpora) {
-    for (const [at, label] of labels.entries()) {
-      rows.set(label, (rows.get(label) ?? 0) + labelStatistics[at]!.rows);
-      highest.set(label, Math.max(highest.get(label) ?? 0, labelStatistics[at]!.highestHash));
-    }
-  }
-  // Only a class needs a row in the training split. Lists of labels and scores may all differ.
-  const hasClasses = highest.keys().every(isClass);
-  return { rows, highestHashes: hasClasses ? [...highest.values()] : [] };
+/** Splits the rows. That happens before packing, so no row is in both training and validation data. */
+function partsOf(
+  parameters: Parameters,
+  sources: OpenedSource[],
+  { split: rule, cutsRows, usualLength, sequenceLength }: Omit<TextPlan, 'maxDocuments' | 'trainingDocuments'>,
+): OpenedText & { division: Division } {
+  const data = sources.filter(({ isValidation }) => !isValidation);
+  const corpora = data.map(({ corpus }) => corpus);
+  const size = validationSizeOf(parameters);
+  const maxLength = cutsRows ? Infinity : Math.max(usualLength, sequenceLength);
+  const key = ['division', corpora.map(({ checksum, numRows }) => [checksum, numRows]), size, rule, maxLength];
+  const division = sharedAcrossThreads(JSON.stringify(key), () => {
+    if (size === 0 || rule === 'byRow') return divide(corpora, size, rule, 'row');
+    const tables = groupedHashes(corpora).map((splitHashes, at) => {
+      // A row that is left out for its length has no hash, so that it is never held out.
+      for (const [row, length] of rowLengthsOf(corpora[at]!).entries())
+        if (length > maxLength) splitHashes[row] = Number.NaN;
+      return { ...corpora[at]!, splitHashes };
+    });
+    return divide(tables, size, rule, 'row');
+  });
+  const partsIn = (split: Split) =>
+    data.flatMap((opened, at): TextPart[] => {
+      const hashes = division.hashes[at]!;
+      const includes = (row: number) => splitOf(division, hashes[row]!) === split;
+      const weight = split === 'training' ? opened.source.weight : undefined;
+      // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
+      const isInOtherSplit = hashes.length > 0 && !hashes.some((_, row) => includes(row));
+      return isInOtherSplit && weight === undefined
+        ? []
+        : [{ ...opened, name: `${split} data${opened.suffix}`, includes, weight }];
+    });
+  const separate = sources.slice(data.length).map((opened) => ({
+    ...opened,
+    name: `validation data${opened.suffix}`,
+    includes: () => true,
+    weight: opened.source.weight,
+  }));
+  return {
+    sources,
+    division,
+    training: partsIn('training'),
+    validation: separate.length > 0 ? separate : partsIn('validation'),
+  };
 }
 
-type PartsOf = (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[];
+function sampleOptionsOf(
+  { name, files, tokenizer, includes, corpus, isValidation }: TextPart,
+  split: Split,
+  { sources, division }: OpenedText & { division: Division },
+  { sequenceLength, cutsRows }: TextPlan,
+): SampleOptions {
+  const options = { name, files: files.map((file) => file.name), tokenizer, padId: 0, includes, sequenceLength };
+  if (!isValidation) return { ...options, neverCuts: !cutsRows, isHeldOut: split === 'validation' };
+  const prompts = sortedHashes(sources.flatMap((each) => (each.isValidation ? [] : [each.corpus.promptHashes])));
+  const trainedRows = corpus.splitHashes.filter((hash) => includesHash(division.sorted, hash)).length;
+  const trainedPrompts = corpus.promptHashes.filter((hash) => includesHash(prompts, hash)).length;
+  return { ...options, neverCuts: !cutsRows, trainedRows, trainedPrompts };
+}
 
-/** Lowers the rows per sample if packing would leave too few steps. The model's own limit can stay as it is. */
-function withEnoughSteps(partsOf: PartsOf, shape: SampleShape, key: unknown): SampleShape {
-  const { length } = dataScope();
-  const samplesWith = (maxDocuments: number) =>
-    partsOf('training', { ...shape, maxDocuments }).reduce(
-      (sum, { corpus, options }) => sum + countPacked(corpus, options),
-      0,
-    );
-  const maxDocuments = sharedAcrossThreads(
-    JSON.stringify(['looser packing', key, shape]),
-    () => length && looserPacking(length, shape.maxDocuments ?? shape.sequenceLength, samplesWith),
-  );
-  if (maxDocuments === undefined) return shape;
-  const message = `a sample holds at most ${formatCount(maxDocuments, 'row')}, so that the job has enough steps`;
-  addSummary(`training data: ${message}`);
-  noteNewDefault(message, 'set packing: true');
-  return { ...shape, maxDocuments };
+/** Describes the rows of a split for the fingerprint of the data. */
+function digestOfRows(parts: readonly TextPart[], split: Split): unknown {
+  const hashes = parts.map(({ corpus, includes }) => corpus.rowHashes.filter((_, row) => includes(row)));
+  // The held-out data remains the same if its rows are reordered, or moved to another source.
+  if (split === 'validation' && !parts[0]!.isValidation) return checksumOf(sortedHashes(hashes));
+  return parts.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
+}
+
+function describeText(sources: readonly OpenedSource[], { sequenceLength, task }: TextPlan): TrainingText {
+  const data = sources.filter(({ isValidation }) => !isValidation);
+  const hasRows = task === undefined && data.some(({ corpus }) => corpus.formats.join() !== 'text');
+  const corpora = sources.map(({ corpus }) => corpus);
+  return {
+    hasChats: data.some(({ corpus }) => usesChatTemplate(corpus)),
+    plainSources: plainSourcesAmong(data),
+    shorterLengths: hasRows ? shorterLengthsOf(corpora, sequenceLength) : undefined,
+  };
 }
 
 function plainSourcesAmong(data: readonly OpenedSource[]): NonNullable<TrainingText['plainSources']> {
-  return data.flatMap(({ source, format, corpus, tokenizer }, at) => {
+  return data.flatMap(({ source, options: { format }, corpus, tokenizer }, at) => {
     const isMeantAsText = format === 'prompt-completion' || tokenizer.chatTemplate === undefined;
     if (!corpus.hasPlainPrompts || isMeantAsText) return [];
     const columns = columnsOfChats(source.columns ?? {}, corpus);
@@ -391,47 +302,4 @@ function columnsOfChats(columns: NonNullable<Source['columns']>, corpus: Corpus)
     ...(!hasPairs(corpus) && { output: completion }),
     ...Object.fromEntries(ignored.map((name) => [name, false])),
   };
-}
-
-/**
- * Chooses one sample shape for all datasets. `sequenceLength` is chosen for the training dataset with the most tokens.
- * `maxDocuments` is the largest value that any training dataset needs. If the data consists of preference pairs,
- * `maxDocuments` also covers the validation datasets.
- */
-function commonShape(partsOf: PartsOf, padded: SampleShape, maxLength: number): SampleShape {
-  const [largest, ...others] = partsOf('training', padded).sort((a, b) => tokensOf(b.corpus) - tokensOf(a.corpus));
-  const { sequenceLength, maxDocuments } = packedShape(largest!.corpus, largest!.options, maxLength);
-  if (hasPairs(largest!.corpus)) others.push(...partsOf('validation', padded));
-  const limits = others.map(
-    ({ corpus, options }) => packedShape(corpus, { ...options, sequenceLength }, sequenceLength).maxDocuments,
-  );
-  const most = Math.max(...[maxDocuments, ...limits].map((limit) => limit ?? Infinity));
-  if (most < Infinity) return { sequenceLength, maxDocuments: most };
-  if (!largest!.corpus.isScored) return { sequenceLength, maxDocuments: undefined };
-  // A model that scores rows has an output for each, and so needs a limit. Twice the mean leaves little padding.
-  const { ends } = largest!.corpus;
-  const meanLength =
-    ends.reduce((sum, end, at) => sum + Math.min(end - (ends[at - 1] ?? 0), sequenceLength), 0) / ends.length;
-  return { sequenceLength, maxDocuments: Math.ceil((2 * sequenceLength) / meanLength) };
-}
-
-const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
-
-/** The length of the longest sequence or preference pair. */
-function longestOf(corpus: Corpus): number {
-  const { ends } = corpus;
-  if (hasPairs(corpus)) return rowLengthsOf(corpus).reduce((most, length) => Math.max(most, length), 0);
-  return ends.reduce((most, end, at) => Math.max(most, end - (ends[at - 1] ?? 0) - 1), 0);
-}
-
-/** Rounds a length up to suit tensor cores and cuDNN. */
-function roundedUp(longest: number): number {
-  const multiple = longest > 256 ? 64 : 8;
-  const length = multiple * Math.max(1, Math.ceil(longest / multiple));
-  return mayReturnNanWithMask(length) ? length + multiple : length;
-}
-
-async function withinContext(length: number, parameters: Parameters): Promise<number> {
-  const { config } = await openModel(parameters);
-  return Math.min(length, contextLengthOf(config) ?? Infinity);
 }

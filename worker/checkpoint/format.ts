@@ -24,9 +24,10 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
 /**
- * The version of the format. Raise it with any change to the keys of `hayate` or to their meaning. {@link decodeLayout}
- * must then convert the earlier versions, and test/saved-files needs files of the new one. No version may change how
- * `sha256` is placed or computed, because that digest tells a checkpoint of another version from a corrupt file.
+ * The version of the format. Raise it with any change to `hayate` that an earlier release would misread.
+ * {@link decodeLayout} must then convert the earlier versions, and test/saved-files needs files of the new one. No
+ * version may change how `sha256` is placed or computed, because that digest tells a checkpoint of another version from
+ * a corrupt file.
  */
 export const formatVersion = '2';
 /** Format 1 lacks only the key `model.weightNaming`. A job that resumes from it may need migration.ts. */

@@ -77,8 +77,6 @@ export interface BuildSummary {
   hasCallbacks?: boolean;
   /** Set if the program is a built-in program for fine-tuning. */
   split?: ContentSplit;
-  /** How the data is read differently than by Hayate 0.7. */
-  newDefaults?: readonly string[];
 }
 
 export interface IdentifiedBuild extends BuildSummary {

@@ -3,6 +3,7 @@ import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
+import type { DataPlan } from './plan/data-plan.ts';
 import { isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary, TrainingText } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
@@ -36,8 +37,7 @@ export interface DataFingerprint {
   summaries: readonly DataSummary[];
   split?: ContentSplit | undefined;
   text?: TrainingText;
-  /** How the data is read differently than by Hayate 0.7. */
-  newDefaults?: readonly string[];
+  plan?: DataPlan | undefined;
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

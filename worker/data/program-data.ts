@@ -13,6 +13,7 @@ import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fi
 import { LoaderPool, type PoolOptions, prefetchBatches, type ValidationDraw } from './loader/pool.ts';
 import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
+import type { PlannedData } from './plan/data-plan.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, microBatchesOf, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
 import {
@@ -80,6 +81,8 @@ export class ProgramData implements DataSource {
   readonly samples: number | undefined;
   /** Describes only the training data, because the validation data is opened later. */
   readonly text: TrainingText;
+  /** Set by the fine-tuning programs. */
+  readonly planned: PlannedData | undefined;
   readonly #program: TrainingProgram;
   readonly #context: Context;
   readonly #dataset: Dataset;
@@ -112,14 +115,15 @@ export class ProgramData implements DataSource {
     checkMetadata(metadata);
     scope.classes = classes;
     this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
-    const { shorterLengths } = scope.text ?? {};
+    this.planned = (data as { planned?: PlannedData }).planned;
+    this.text = this.planned?.text ?? { hasChats: scope.hasChats === true };
+    const { shorterLengths } = this.text;
     this.example = example && {
       ...example,
       ...exampleOf(example, this.#info),
       ...(shorterLengths && { shorterLengths }),
     };
     this.samples = datasetSize(data);
-    this.text = scope.text ?? {};
     this.#opened = example && rest && { first: example, rest };
   }
 
@@ -194,9 +198,9 @@ export class ProgramData implements DataSource {
         randomnessProblem,
         ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
-        split: this.#scope.split,
+        split: this.planned?.split,
         text: this.text,
-        newDefaults: [...this.#scope.newDefaults],
+        plan: this.planned?.plan,
       };
     });
   }

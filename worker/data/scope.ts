@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
 import type { ShorterLength } from '../graph/example.ts';
+import { throttled } from '../io/progress.ts';
 import { withoutSeed } from '../program/seeded-random.ts';
-import type { ContentSplit } from './content-split.ts';
 import type { Length } from './epochs.ts';
 import { SkipBudget } from './sample-error.ts';
 
@@ -20,8 +20,6 @@ export interface DataSummary {
 export interface TrainingText {
   /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
   hasChats?: boolean;
-  /** Whether long rows are cut only because the resumed checkpoint has cut them. Later checkpoints record this. */
-  cutsAtUsualLength?: boolean;
   /** Values below the `sequenceLength` of a built-in program, in ascending order. */
   shorterLengths?: readonly ShorterLength[] | undefined;
   /**
@@ -59,21 +57,13 @@ export interface DataScope {
   progress: (progress: DataProgress) => void;
   /** One summary for each text dataset, even if the dataset is opened several times. */
   summaries: Map<string, DataSummary>;
-  /** How a built-in program has divided its data into training and validation. */
-  split?: ContentSplit;
-  /** Describes the text datasets that have been opened so far. */
-  text?: TrainingText;
-  /**
-   * How long the job trains. Loader threads lack it, so share what follows from it with {@link sharedAcrossThreads}.
-   */
+  /** Set if a `textDataset` renders chats with the pretrained model's chat template. */
+  hasChats?: true;
+  /** How long the job trains. Loader threads lack it. */
   length?: Length | undefined;
-  /** The texts of {@link noteNewDefault}. */
-  newDefaults: Set<string>;
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;
-  /** The classes that have rows in each split of a built-in classifier, over all sources that have been opened. */
-  classesWithRows?: Record<'training' | 'validation', Set<string>>;
 }
 
 const storage = new AsyncLocalStorage<DataScope>();
@@ -99,7 +89,6 @@ export function createScope(
     warn,
     progress,
     summaries: new Map(),
-    newDefaults: new Set(),
     shared: new Map(),
   };
 }
@@ -118,13 +107,22 @@ export function addSummary(message: string, warning?: string): void {
   dataScope().summaries.set(message, { message, warning, sample: undefined });
 }
 
-/**
- * Records that the data is read in another way than Hayate 0.7 read it. A job shows this only if it resumes from a
- * checkpoint of that version.
- * @param undo how to keep the old way, if that is possible
- */
-export function noteNewDefault(change: string, undo?: string): void {
-  dataScope().newDefaults.add(undo === undefined ? change : `${change} (for the old behavior, ${undo})`);
+export function throttledProgress(): DataScope['progress'] {
+  const { progress, host } = dataScope();
+  return throttled(progress, host.clock);
+}
+
+const waitingIntervalMs = 250;
+
+/** Awaits work that has its own timeout. Reports progress meanwhile, so that the data timeout does not expire. */
+export async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
+  const { progress } = dataScope();
+  const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
+  try {
+    return await answer;
+  } finally {
+    clearInterval(timer);
+  }
 }
 
 /**

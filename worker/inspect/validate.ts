@@ -6,6 +6,7 @@ import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
 import { epochsMessages, totalSteps } from '../data/epochs.ts';
 import { learningWarnings } from '../data/learning-warnings.ts';
+import { describePlan } from '../data/plan/data-plan.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 import { exportProblem } from '../models/export/hugging-face.ts';
 import { programDirectory } from '../program/directory.ts';
@@ -79,12 +80,13 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const { frozenEndToken } = planned.model.pretrained ?? {};
   const samples = data?.samples;
   const reviewed = { training, text: data?.text ?? {}, frozenEndToken };
-  const epochs = epochsMessages(training, samples).map((message) => ({
+  const plan = data?.planned ? [describePlan(data.planned.plan)] : [];
+  const more = [...epochsMessages(training, samples), ...plan].map((message) => ({
     message,
     warning: undefined,
     sample: undefined,
   }));
-  const summaries = [...(inputs.data ?? []), ...epochs];
+  const summaries = [...(inputs.data ?? []), ...more];
   return {
     ...inputs,
     ...(summaries.length > 0 && { data: summaries }),

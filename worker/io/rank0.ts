@@ -18,10 +18,12 @@ export interface Rank0Questions {
   describeFolder: (name: string) => Promise<string>;
   /** Runs `answerListWeights` from hugging-face/weight-files.ts on rank 0. The request and the result are JSON. */
   listWeights: (request: string) => Promise<string>;
-  /** Runs `answerEndToken` from hugging-face/end-token-row.ts on rank 0. The request and the result are JSON. */
-  trainsEndToken: (request: string) => Promise<string>;
-  /** Returns the `ResumedDefaults` of checkpoint/resumed-defaults.ts, as JSON. */
-  resumedDefaults: () => Promise<string>;
+  /** Waits until rank 0 has made the job's data plan, and returns it as JSON. */
+  dataPlan: () => Promise<string>;
+  /** Returns JSON: on rank 0 `{ kept }`, the decisions of the checkpoint, and on other ranks `{ decided }`. */
+  beginDataPlan: () => Promise<string>;
+  /** Gives the plan that rank 0 has made to all who wait for it. */
+  offerDataPlan: (plan: string) => Promise<undefined>;
 }
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */
@@ -44,20 +46,25 @@ interface Request {
 
 const channelKey = 'hayate:rank0';
 
-function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
+/** Questions wait until the answers are known. */
+type Answers = Partial<Questions> | Promise<Partial<Questions>>;
+
+function answeringChannel(answers: Answers): BroadcastChannel {
   const channel = new BroadcastChannel(randomUUID());
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
     // If the handler fails, send no reply. Its error ends the job's current attempt, so the caller does not hang.
-    Promise.resolve(answers[question]?.(...parameters)).then(
-      (answer) => {
-        const reply = new BroadcastChannel(replyTo);
-        reply.postMessage({ answer });
-        reply.close();
-      },
-      () => {},
-    );
+    Promise.resolve(answers)
+      .then((known) => known[question]?.(...parameters))
+      .then(
+        (answer) => {
+          const reply = new BroadcastChannel(replyTo);
+          reply.postMessage({ answer });
+          reply.close();
+        },
+        () => {},
+      );
   });
   return channel;
 }
@@ -68,7 +75,7 @@ export function answerOwnQuestions(answers: Partial<Questions>): void {
 }
 
 /** Starts a thread. Answers the `askRank0` calls of that thread and of its child threads, until the thread exits. */
-export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
+export function answeringQuestions(answers: Answers, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
   // The new thread copies the environment data when it starts, so `channelKey` can be cleared right afterwards.
   setEnvironmentData(channelKey, channel.name);

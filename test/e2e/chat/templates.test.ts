@@ -186,7 +186,7 @@ function check(
   const refusals = chats.flatMap(({ turns, row }) => {
     let sequences: Uint32Array[];
     try {
-      ({ sequences } = encoder.encodeRow(row, 'messages', {}));
+      ({ sequences } = encoder.encodeRow(row, { format: 'messages' }));
     } catch (error) {
       const isRendered = turns.every(({ requests: { whole } }) =>
         wordsIn(whole).every((word) => rendered.get(whole)?.includes(word)),
@@ -231,7 +231,7 @@ function checkPair(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: P
   const rejected = [{ role: 'assistant', content: 'the zq1001x é.', reasoning_content: plan.rejectedReasoning }];
   // The caller checks which chats a template may refuse.
   if (![chosen, rejected].every((completion) => isAccepted(encoder, { ...row, completion }))) return;
-  const runs = runsOf(encoder.encodeRow({ ...row, chosen, rejected }, 'preference', {}).sequences);
+  const runs = runsOf(encoder.encodeRow({ ...row, chosen, rejected }, { format: 'preference' }).sequences);
   const shown = JSON.stringify([name, row.prompt, chosen, rejected]);
   const prompts = runs.map(({ before }) => tokenizer.decode(before));
   const answers = runs.map(({ ids }) => tokenizer.decode(ids));
@@ -253,7 +253,7 @@ function checkSecondTag(name: string, encoder: Encoder, tokenizer: Tokenizer, pl
   const others: object[][] = [answerWith(rawOutputOf('the zq1005x é.', 'the zq1006x é.'))];
   if (reasoning !== undefined) others.push([{ ...sent, reasoning_content: reasoning }]);
   const runsOfPair = (chosen: object[], rejected: object[]) => {
-    const { sequences } = encoder.encodeRow({ ...row, chosen, rejected }, 'preference', {});
+    const { sequences } = encoder.encodeRow({ ...row, chosen, rejected }, { format: 'preference' });
     return runsOf(sequences).map(({ before, ids }) => [tokenizer.decode(before), tokenizer.decode(ids)]);
   };
   for (const other of others) {
@@ -268,7 +268,7 @@ function checkSecondTag(name: string, encoder: Encoder, tokenizer: Tokenizer, pl
 
 function isAccepted(encoder: Encoder, row: object): boolean {
   try {
-    encoder.encodeRow(row, 'prompt-completion', {});
+    encoder.encodeRow(row, { format: 'prompt-completion' });
     return true;
   } catch {
     return false;
@@ -372,7 +372,7 @@ describe("TRL's chat templates", function () {
       const source = readFileSync(join(templates, file), 'utf8');
       const tokenizer = await tokenizerFor(join(folder.path, file), source);
       const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate: source, assistantOnlyLoss: true });
-      const runs = runsOf(encoder.encodeRow({ messages }, 'messages', {}).sequences);
+      const runs = runsOf(encoder.encodeRow({ messages }, { format: 'messages' }).sequences);
       const trained = runs.map(({ ids }) => tokenizer.decode(ids).trimEnd());
       assert.deepEqual(trained, ['Text 2.<turn|>', 'Text 4.<turn|>'], file);
       // Unless they are asked to think, the large models are prompted with an empty thought.
@@ -405,7 +405,7 @@ describe("TRL's chat templates", function () {
     ];
     const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate: source, assistantOnlyLoss: true });
     const chat_template_kwargs = { reasoning_effort: 'high' };
-    const { sequences } = encoder.encodeRow({ messages, tools, chat_template_kwargs }, 'messages', {});
+    const { sequences } = encoder.encodeRow({ messages, tools, chat_template_kwargs }, { format: 'messages' });
     const runs = runsOf(sequences).map(({ before, ids }) => [tokenizer.decode(before), tokenizer.decode(ids)]);
     const analysis = (text: string) => `<|channel|>analysis<|message|>${text}<|end|><|start|>assistant`;
     assert.deepEqual(
@@ -453,7 +453,7 @@ describe("TRL's chat templates", function () {
     const saying = (role: string, content: string) => [{ role, content }];
     for (const content of ['Use <think> and </think> tags.', 'Sun.\n</think>\n\nBad</think>\n\nWorse']) {
       const answers = { chosen: saying('assistant', 'Plain'), rejected: saying('assistant', content) };
-      const { sequences } = encoder.encodeRow({ prompt: saying('user', 'Why?'), ...answers }, 'preference', {});
+      const { sequences } = encoder.encodeRow({ prompt: saying('user', 'Why?'), ...answers }, { format: 'preference' });
       for (const { before } of runsOf(sequences)) assert.match(tokenizer.decode(before), /<think>\n\n<\/think>\n\n$/);
     }
   });

@@ -5,7 +5,8 @@ import { fromPretrained } from '../../models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { readTokens } from '../corpus/corpus.ts';
 import { labelBit } from '../corpus/encode.ts';
-import { openCorpus, type TextDatasetOptions, textDataset } from '../corpus/text-dataset.ts';
+import { type TextDatasetOptions, textDataset } from '../corpus/text-dataset.ts';
+import { corpusAt } from '../testing/corpus.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
 import { ChatTemplate, withToolTemplate } from './chat-template.ts';
@@ -128,7 +129,7 @@ describe('Chats and completions', () => {
     const chatTemplate = `{{ colour }}{{ tools | tojson }}${reference.templates['chatml']}`;
     const checksumOf = async (file: string, format: 'preference' | undefined) => {
       const options = { tokenizer: tokenizers['sentence_piece']!, chatTemplate, format };
-      return (await openCorpus(file, options)).corpus.checksum;
+      return (await corpusAt(file, options)).corpus.checksum;
     };
     const other = { ...assistant, content: 'red' };
     for (const [row, format] of [
@@ -240,7 +241,7 @@ describe('Chats and completions', () => {
     const tokenizer = tokenizers['byte_level']!;
     const file =
       rows instanceof URL ? rows : server.write('a.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
-    const { corpus } = await openCorpus(file, { tokenizer, chatTemplate: short, ...options });
+    const { corpus } = await corpusAt(file, { tokenizer, chatTemplate: short, ...options });
     const texts = Array.from(corpus.ends, (end, at) => {
       const tokens = [...readTokens(corpus, corpus.ends[at - 1] ?? 0, end)];
       const pieces = tokens.map((token) => tokenizer.decode([token % labelBit]));

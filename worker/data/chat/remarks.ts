@@ -1,5 +1,3 @@
-import { reasoningKeys } from './messages.ts';
-
 /** What a summary says about the rows that were not simply read as they are written. Each follows a number of rows. */
 export const remarks = {
   /** Most popular datasets have a few pairs that prefer neither answer. */
@@ -21,15 +19,3 @@ export const reasoningRemark = (column: string) => `with the column ${column} as
 
 /** The rows with these remarks have no tokens, although nothing marks them as not trained. */
 export const leavingOut = [remarks.equalAnswers, remarks.blankAnswer];
-
-/** The remarks on rows that Hayate 0.7 read differently, each with the way to keep that reading, if there is one. */
-export const newReadings = new Map<string, string | undefined>([
-  [remarks.blankAnswer, undefined],
-  [remarks.messagesInJson, undefined],
-  [remarks.stringsAsChat, 'remove chatTemplate, or in causal-lm give their source format: prompt-completion'],
-  [remarks.templatedStrings, undefined],
-  [remarks.wrappedResult, undefined],
-  [remarks.rawOutput, undefined],
-  [remarks.context, 'set columns: { context: false }'],
-  ...reasoningKeys.map((name) => [reasoningRemark(name), `set columns: { ${name}: false }`] as const),
-]);

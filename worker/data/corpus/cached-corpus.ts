@@ -3,23 +3,21 @@ import { appendFileSync, existsSync, readFileSync, statSync, writeFileSync } fro
 import { basename, join } from 'node:path';
 import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { ProgramError } from '../../errors/program-error.ts';
 import { askRank0 } from '../../io/rank0.ts';
 import {
   cachedFolder,
   entryFiles,
+  failedToCache,
   manifestName,
   type TokenManifest,
   tokenCacheDirectory,
   writeManifest,
 } from '../files/cache.ts';
 import { type DataFile, hashFile, isRemote, mapFiles, versionOf } from '../files/files.ts';
-import { dataScope } from '../scope.ts';
+import { dataScope, throttledProgress, whileWaiting } from '../scope.ts';
 import { type CorpusRequest, type Description, indexOf } from './corpus-index.ts';
 import { EncoderPool, type EncoderSetup, maxEncoderThreads } from './encoder-pool.ts';
-import { bytesPerRequest, throttledProgress, tokenize } from './tokenize-files.ts';
-
-const waitingIntervalMs = 250;
+import { bytesPerRequest, tokenize } from './tokenize-files.ts';
 
 interface CacheRequest extends CorpusRequest {
   setup: EncoderSetup;
@@ -33,17 +31,9 @@ interface CacheRequest extends CorpusRequest {
  * Reads a corpus from the token cache. If it is not there, fetches it from the job's storage or rank 0, or makes it.
  */
 export async function loadCached(request: CacheRequest) {
-  const { files } = request;
-  let folder: string;
-  try {
-    folder = await openEntry(request);
-  } catch (error) {
-    if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
-    const advice = 'set HAYATE_TOKEN_CACHE to a writable directory with room for 4 bytes per token';
-    throw new DataUnavailableError(`cannot store the tokens of ${files[0]!.name}: ${error.message}; ${advice}`, {
-      cause: error,
-    });
-  }
+  const folder = await openEntry(request).catch(
+    failedToCache(`the tokens of ${request.files[0]!.name}`, '4 bytes per token'),
+  );
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
   // Offer the tokens to other pods. Do not await the reply. If a peer has failed, the reply is delayed until the job
   // restarts.
@@ -61,20 +51,20 @@ export async function loadCached(request: CacheRequest) {
  * between pods. To share tokens, pods therefore use a separate id, which depends on the content of the files.
  */
 async function openEntry(request: CacheRequest): Promise<string> {
-  const { files, columns, setup, ruleVersions } = request;
+  const { files, options, setup, ruleVersions } = request;
   const { host } = dataScope();
   const progress = throttledProgress();
   const onRead = () => progress('reading');
   const digestOf = (versions: readonly string[]) =>
     createHash('sha256')
-      .update(JSON.stringify([version, ...ruleVersions, manifestName, setup, columns, versions]))
+      .update(JSON.stringify([version, ...ruleVersions, manifestName, setup, options, versions]))
       .digest('hex');
   const localFiles = files.filter(({ name }) => !isRemote(name));
   const versions = new Map(await mapFiles(files, async (file) => [file, await versionOf(file, onRead)] as const));
   const key = digestOf([...versions.values()]);
   const identify = async () => {
     // With `maxRows`, do not hash the files: that could take far longer than tokenizing their first rows.
-    if (columns.maxRows !== undefined) return key;
+    if (options.maxRows !== undefined) return key;
     const portableVersionOf = async (file: DataFile) =>
       isRemote(file.name) ? versions.get(file)! : [basename(file.name), await hashFile(file, onRead)].join();
     return digestOf(await mapFiles(files, portableVersionOf));
@@ -124,16 +114,5 @@ async function tokenizeInto(folder: string, request: CacheRequest): Promise<void
     writeFileSync(join(folder, 'corpus.json'), JSON.stringify(await tokenize(request, pool, 2 * threads, append)));
   } finally {
     await pool.close();
-  }
-}
-
-/** Awaits an answer from the main thread. Reports progress meanwhile, so that the data timeout does not expire. */
-async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
-  const { progress } = dataScope();
-  const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
-  try {
-    return await answer;
-  } finally {
-    clearInterval(timer);
   }
 }

@@ -1,7 +1,8 @@
-import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { textOf } from '../../errors/program-error.ts';
 import type { ProblemType } from '../../program/pretrained.ts';
 import { unboxed } from '../files/python-values.ts';
 import { classNamed, normalizedLabel } from '../labels/class-names.ts';
+import { anyScore, isClass, isNumber, listLabel, tokenLabelsError } from '../labels/label-table.ts';
 import type { Cells } from './cells.ts';
 
 /* Reads the texts and the label of a classifier's row. What the labels mean is decided later, from all rows. */
@@ -19,51 +20,24 @@ export interface LabelFormat {
 
 /** The standard name of the column with a pair's second text. */
 export const pairColumn = 'text_pair';
-/** The names that popular datasets give to that column. */
-const usualPairColumns = [pairColumn, 'hypothesis', 'sentence2', 'question2', 'text2'];
-
-/** Labels that are no classes begin with a character that no name has. */
-const marker = '\0';
-/** Stands for all labels that can only be scores, so that a corpus does not list each of them. */
-export const anyScore = `${marker}score`;
-
-export const isList = (label: string) => label.startsWith(`${marker}[`);
-/** The items of a list. Any other label is a list of itself. */
-export const itemsOf = (label: string): string[] => (isList(label) ? JSON.parse(label.slice(marker.length)) : [label]);
-export const isClass = (label: string) => !label.startsWith(marker);
-export const isNumber = (label: string) => /^[-+]?(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?$/i.test(label);
 
 export interface RowLabel {
-  /** The name of a class, a list (see {@link itemsOf}), or {@link anyScore}. */
+  /** The name of a class, a list, or {@link anyScore}. */
   label: string;
   /** The label as a number, or NaN. */
   score: number;
 }
 
-/** @throws ProgramError if the row has a label for each token, or seems to have a second text that is not read */
+/** @throws ProgramError if the row has a label for each token */
 export function classifiedRow(cells: Cells, textColumn: string, format: LabelFormat) {
   const words = cells.peek(textColumn);
   const tags = cells.peek(format.column);
   if (Array.isArray(words) && Array.isArray(tags) && words.length === tags.length)
-    throw tokenLabelsError(format.column);
+    throw tokenLabelsError(`column ${format.column}`);
   const label = labelOf(cells, format);
   const text = cells.text(textColumn);
   const second = format.pairColumn ?? (cells.isMapped(pairColumn) && pairColumn);
-  if (second !== false) return { text, textPair: cells.text(second), ...label };
-
-  const isDecided = format.pairColumn === false || cells.isIgnored(pairColumn);
-  const unused = cells.unused.find((name) => usualPairColumns.includes(name.toLowerCase()));
-  if (isDecided || unused === undefined) return { text, ...label };
-  const advice = `to classify both texts, set textPairColumn: ${unused}; to ignore it, set textPairColumn: false`;
-  throw new ProgramError('badData', `the column ${unused} looks like the second text of a pair; ${advice}`);
-}
-
-export function tokenLabelsError(column: string): ProgramError {
-  const problem = `column ${column} has a label for each token, but text-classification labels whole texts`;
-  return new ProgramError(
-    'badData',
-    `${problem}; Hayate has no program for token classification, so choose a column with labels of the whole text`,
-  );
+  return { text, ...(second !== false && { textPair: cells.text(second) }), ...label };
 }
 
 /** Throws if the label is missing, or does not fit `format`. */
@@ -103,7 +77,7 @@ function nameOf(cell: unknown): string {
   return isClass(name) ? name : '';
 }
 
-const listOf = (items: readonly string[]): RowLabel => ({ label: marker + JSON.stringify(items), score: Number.NaN });
+const listOf = (items: readonly string[]): RowLabel => ({ label: listLabel(items), score: Number.NaN });
 
 /** Matches lists as a CSV file has them: `[0, 2]`, `[0 2]`, `['a', 'b']` or `[]`. */
 const listInText = /^\[\s*((['"\d]|-\d|true\b|false\b).*)?\]$/is;

@@ -1,17 +1,15 @@
 import { createHash } from 'node:crypto';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { splitHashBits } from '../content-split.ts';
 import type { DataFile } from '../files/files.ts';
+import { anyScore, type LabelTable } from '../labels/label-table.ts';
 import type { SkippedSample } from '../sample-error.ts';
-import type { RowFormat, TextFormat } from './documents.ts';
+import type { Layout, SourceOptions, TextFormat } from './documents.ts';
 import { type EncodedRow, type EncodeSettings, firstLabelOf } from './encode.ts';
 import { type CorpusIndex, sequenceKinds } from './packing.ts';
 
 /* What a corpus records about its rows beside their tokens, and how that is laid out in memory and in the cache. */
 
-export interface Description {
-  formats: TextFormat[];
-  hasChats: boolean;
+export interface Description extends Layout, Pick<LabelTable, 'labels' | 'classLists'> {
   /** Whether the model gives each text one set of scores, as a classifier or a reward model does. */
   isScored: boolean;
   /**
@@ -23,47 +21,43 @@ export interface Description {
   numRows: number;
   /** The names of the columns and keys that are in the rows but do not affect the tokens. */
   unused: string[];
+  /** A file whose unused column `label` has only true and false, so that it may mark the rows to train. */
+  fileWithFlags?: string | undefined;
   /** The number of rows with each remark, such as `with an empty answer`. */
   remarks: Record<string, number>;
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */
   checksum: number;
-  /** The distinct labels of a classification corpus. Each row's last token holds an index into this list. */
-  labels: string[];
-  /** For each of `labels`, the number of its rows, and the highest of their split hashes. */
-  labelStatistics: { rows: number; highestHash: number }[];
-  /** The distinct lists of classes that the files name in their metadata. A class need not have a row. */
-  classLists: string[][];
   skipped: SkippedSample[];
 }
 
-export interface RowHashes {
-  /** For each row, 53 bits of a hash of its tokens and labels, or 0 if the row has no tokens. */
+/** Each array has a value for each row. */
+export interface RowIndex extends Pick<LabelTable, 'labelIds' | 'splitHashes'> {
+  /** 53 bits of a hash of the row's tokens and labels, or 0 if the row has no tokens. */
   rowHashes: Float64Array;
-  /** For each row, the hash of its text that decides its validation split, or NaN if the row has no tokens. */
-  splitHashes: Float64Array;
-  /** For each row, a hash like that in `splitHashes` that also covers the system messages. */
+  /** A hash like that in `splitHashes` that also covers the system messages. */
   systemHashes: Float64Array;
-  /** For each preference pair, the hash of its prompt, or NaN if the pair has no tokens. Empty for other formats. */
+  /** The hash of a preference pair's prompt, or NaN if the pair has no tokens. Empty for other formats. */
   promptHashes: Float64Array;
-}
-
-export interface RowScores {
-  /** For each row of a scored corpus, its label as a number, or its margin. Empty for other corpora. */
+  /** The label as a number, or a pair's margin. Empty unless the corpus is scored. */
   scores: Float32Array;
+  /** The index of the row's file, and its `offset` in `fileRows`. With these, a row can be read again. */
+  fileIndices: Uint32Array;
+  offsets: Uint32Array;
 }
 
 export interface CorpusRequest {
   files: readonly DataFile[];
   tokenizer: Tokenizer;
   settings: EncodeSettings;
-  columns: RowFormat;
+  options: SourceOptions;
 }
 
 /**
- * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
- * its row, its kind, the two halves of each of the row's four hashes, and the bits of the row's score.
+ * The index has an entry of this many 32-bit words for each sequence. Seven are integers: the sequence's length, the
+ * position of its first label, its kind, its row, and the row's label, file and offset. The row's score follows as a
+ * float32, and then its four hashes as float64.
  */
-const indexFields = 13;
+const entryWords = 16;
 
 export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => ArrayBufferLike): Uint32Array {
   const all = new Uint32Array(new Memory(parts.reduce((sum, part) => sum + part.byteLength, 0)));
@@ -76,70 +70,81 @@ export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number
 }
 
 export function indexOf(
-  entries: Uint32Array,
-  { numRows, formats, isScored }: Description,
-): CorpusIndex & RowHashes & RowScores {
-  const count = entries.length / indexFields;
-  const field = (offset: number) => {
-    const values = new Uint32Array(new SharedArrayBuffer(4 * count));
-    for (let at = 0; at < count; at++) values[at] = entries[indexFields * at + offset]!;
-    return values;
+  words: Uint32Array,
+  { numRows, formats, isScored, labels }: Description,
+): CorpusIndex & RowIndex {
+  const count = words.length / entryWords;
+  const floats = new Float32Array(words.buffer, words.byteOffset, words.length);
+  const doubles = new Float64Array(words.buffer, words.byteOffset, words.length / 2);
+  const integers = (length: number) => new Uint32Array(new SharedArrayBuffer(4 * length));
+  const numbers = (length: number, initial: number) =>
+    new Float64Array(new SharedArrayBuffer(8 * length)).fill(initial);
+  const index = {
+    ends: numbers(count, 0),
+    firstLabels: integers(count),
+    kinds: integers(count),
+    rows: integers(count),
+    labelIds: integers(labels.length > 0 ? numRows : 0),
+    fileIndices: integers(numRows),
+    offsets: integers(numRows),
+    scores: new Float32Array(integers(isScored ? numRows : 0).buffer),
+    rowHashes: numbers(numRows, 0),
+    splitHashes: numbers(numRows, Number.NaN),
+    systemHashes: numbers(numRows, Number.NaN),
+    promptHashes: numbers(formats.includes('preference') ? numRows : 0, Number.NaN),
   };
-  const ends = new Float64Array(new SharedArrayBuffer(8 * count));
-  for (let at = 0; at < count; at++) ends[at] = (ends[at - 1] ?? 0) + entries[indexFields * at]!;
-  const rowHashes = new Float64Array(new SharedArrayBuffer(8 * numRows));
-  const splitHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
-  const systemHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
-  const hasPairs = formats.includes('preference');
-  const promptHashes = new Float64Array(new SharedArrayBuffer(hasPairs ? 8 * numRows : 0)).fill(Number.NaN);
-  const scoreBits = new Uint32Array(new SharedArrayBuffer(isScored ? 4 * numRows : 0));
-  const joinHalves = (at: number) => entries[at]! * 2 ** 32 + entries[at + 1]!;
-  for (let at = 0; at < entries.length; at += indexFields) {
-    const row = entries[at + 2]!;
-    rowHashes[row] = joinHalves(at + 4);
-    if (entries[at] === 0) continue;
-    splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
-    systemHashes[row] = joinHalves(at + 8) / 2 ** splitHashBits;
-    if (isScored) scoreBits[row] = entries[at + 12]!;
-    if (hasPairs) promptHashes[row] = joinHalves(at + 10) / 2 ** splitHashBits;
+  // An empty typed array ignores what is written to it.
+  for (let at = 0, word = 0; at < count; at++, word += entryWords) {
+    const row = words[word + 3]!;
+    index.ends[at] = (index.ends[at - 1] ?? 0) + words[word]!;
+    index.firstLabels[at] = words[word + 1]!;
+    index.kinds[at] = words[word + 2]!;
+    index.rows[at] = row;
+    index.labelIds[row] = words[word + 4]!;
+    index.fileIndices[row] = words[word + 5]!;
+    index.offsets[row] = words[word + 6]!;
+    index.rowHashes[row] = doubles[word / 2 + 4]!;
+    if (words[word] === 0) continue;
+    index.scores[row] = floats[word + 7]!;
+    index.splitHashes[row] = doubles[word / 2 + 5]!;
+    index.systemHashes[row] = doubles[word / 2 + 6]!;
+    index.promptHashes[row] = doubles[word / 2 + 7]!;
   }
-  return {
-    ends,
-    firstLabels: field(1),
-    rows: field(2),
-    kinds: field(3),
-    rowHashes,
-    splitHashes,
-    systemHashes,
-    promptHashes,
-    scores: new Float32Array(scoreBits.buffer),
-  };
+  return index;
 }
 
-/** Returns the high and the low half of the row's entries in each of the {@link RowHashes}. */
-export function hashOf(
-  { sequences, splitHash, systemHash = splitHash, promptHash = 0 }: EncodedRow,
-  label = '',
-): number[] {
-  const hash = createHash('sha256').update(label);
+/** Hashes a row's tokens with the name of its class, its score or its margin. Checkpoints store a digest of these. */
+export function rowHashOf({ sequences, label, score = 0 }: EncodedRow): number {
+  const hasScore = label === undefined ? score !== 0 : label === anyScore;
+  const hash = createHash('sha256').update(hasScore ? String(score) : (label ?? ''));
   for (const tokens of sequences) hash.update(Uint32Array.of(tokens.length)).update(tokens);
   const digest = hash.digest();
-  const halvesOf = (bits: number) => [Math.floor(bits / 2 ** 32), bits % 2 ** 32];
-  const textHalves = [splitHash, systemHash, promptHash].flatMap((fraction) => halvesOf(fraction * 2 ** splitHashBits));
-  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4), ...textHalves];
+  return (digest.readUInt32LE(0) >>> 11) * 2 ** 32 + digest.readUInt32LE(4);
 }
 
 export function indexEntries(
-  { sequences, rejected, score = 0 }: EncodedRow,
-  row: number,
+  { sequences, rejected, score = 0, splitHash, systemHash = splitHash, promptHash = 0 }: EncodedRow,
   format: TextFormat,
-  hash: number[],
-): number[] {
-  const kind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
-  const kindAt = (at: number) => (at < sequences.length - rejected ? kind : sequenceKinds.rejected);
-  // A classifier's text may be cut anywhere, so its first token counts as a label.
-  const firstLabel = (tokens: Uint32Array) =>
-    format === 'classification' ? Math.min(1, tokens.length - 1) : firstLabelOf(tokens);
-  const [scoreBits] = new Uint32Array(Float32Array.of(score).buffer);
-  return sequences.flatMap((tokens, at) => [tokens.length, firstLabel(tokens), row, kindAt(at), ...hash, scoreBits!]);
+  { row, rowHash, labelId, fileIndex, offset }: Record<'row' | 'rowHash' | 'labelId' | 'fileIndex' | 'offset', number>,
+): Uint32Array {
+  const words = new Uint32Array(entryWords * sequences.length);
+  for (const [at, tokens] of sequences.entries()) {
+    const usualKind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
+    const kind = at < sequences.length - rejected ? usualKind : sequenceKinds.rejected;
+    // A classifier's text may be cut anywhere, so its first token counts as a label.
+    const firstLabel = format === 'classification' ? Math.min(1, tokens.length - 1) : firstLabelOf(tokens);
+    entry.integers.set([tokens.length, firstLabel, kind, row, labelId, fileIndex, offset]);
+    entry.floats[7] = score;
+    entry.doubles.set([rowHash, splitHash, systemHash, promptHash], 4);
+    words.set(entry.integers, at * entryWords);
+  }
+  return words;
 }
+
+const entryBytes = new ArrayBuffer(4 * entryWords);
+/** Views of one entry, which {@link indexEntries} reuses. */
+const entry = {
+  integers: new Uint32Array(entryBytes),
+  floats: new Float32Array(entryBytes),
+  doubles: new Float64Array(entryBytes),
+};

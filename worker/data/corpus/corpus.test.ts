@@ -6,13 +6,13 @@ import { datasetResolver, openDatasetFile } from '../../io/hub/dataset.ts';
 import { answerOwnQuestions } from '../../io/rank0.ts';
 import { cachedFolder } from '../files/cache.ts';
 import { createScope, withScope } from '../scope.ts';
+import { corpusAt } from '../testing/corpus.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
 import { loadTokenizer } from '../tokenizer/tokenizer.ts';
 import { readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import { maxEncoderThreads } from './encoder-pool.ts';
-import { openCorpus } from './text-dataset.ts';
 
 describe('A corpus', function () {
   this.timeout(60_000);
@@ -36,7 +36,7 @@ describe('A corpus', function () {
     const rows = Array.from({ length: 600 }, (_, at) => JSON.stringify({ text: `row ${at}`, other: 'x'.repeat(500) }));
     const file = server.write('large.jsonl', rows.with(300, '{"text":1}').join('\n'));
     const open = async (options = {}, limit = 1) =>
-      (await inScope(() => openCorpus(file, { tokenizer, ...options }), limit)).corpus;
+      (await inScope(() => corpusAt(file, { tokenizer, ...options }), limit)).corpus;
     const [onDisk, concurrent] = await Promise.all([open(), open()]);
     assert.deepEqual(readdirSync(server.path('cache')).length, 1);
     assert.equal(concurrent.tokens, onDisk.tokens);
@@ -59,7 +59,7 @@ describe('A corpus', function () {
     const openCopy = async (pod: string, text: string) => {
       mkdirSync(server.path(pod));
       const file = server.write(`${pod}/data.jsonl`, textOf(text));
-      return (await inScope(() => openCorpus(file, { tokenizer }))).corpus;
+      return (await inScope(() => corpusAt(file, { tokenizer }))).corpus;
     };
     afterEach(() => answerOwnQuestions({}));
 
@@ -109,7 +109,7 @@ describe('A corpus', function () {
     };
     const open = async (query = '') => {
       server.sentBytes = 0;
-      return (await inScope(() => openCorpus(server.url(`remote.jsonl${query}`), { tokenizer }))).corpus.checksum;
+      return (await inScope(() => corpusAt(server.url(`remote.jsonl${query}`), { tokenizer }))).corpus.checksum;
     };
     publish('AB', '"1"');
     const first = await open();
@@ -171,7 +171,7 @@ describe('A corpus', function () {
   it('is read from a dataset on the Hub, whose token goes nowhere else', async () => {
     publish(older, ['train-0.jsonl', 'test-0.jsonl', 'train-1.jsonl']);
     for (const pattern of ['train-{0..1}.jsonl', 'train-*']) {
-      const { corpus } = await inScope(() => openCorpus(`hf://datasets/a/b/data/${pattern}`, { tokenizer }));
+      const { corpus } = await inScope(() => corpusAt(`hf://datasets/a/b/data/${pattern}`, { tokenizer }));
       assert.deepEqual([...corpus.ends], [2, 4]);
     }
     const location = 'hf://datasets/a/b@refs/convert/parquet/c d.parquet';

@@ -4,21 +4,14 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { type DataFile, isRemote, mapFiles } from '../files/files.ts';
 import { sourceOf } from '../tokenizer/tokenizer.ts';
 import { loadCached } from './cached-corpus.ts';
-import {
-  type CorpusRequest,
-  type Description,
-  indexOf,
-  joined,
-  type RowHashes,
-  type RowScores,
-} from './corpus-index.ts';
+import { type CorpusRequest, type Description, indexOf, joined, type RowIndex } from './corpus-index.ts';
 import { Encoder } from './encode.ts';
 import { type EncoderPool, encodeRows } from './encoder-pool.ts';
 import type { CorpusIndex } from './packing.ts';
 import { tokenize } from './tokenize-files.ts';
 
 /** The tokenized rows of a set of files, without truncation. A corpus can be shared between threads. */
-export interface Corpus extends CorpusIndex, Description, RowHashes, RowScores {
+export interface Corpus extends CorpusIndex, Description, RowIndex {
   /** The token ids, or the path of a file that holds them. `labelBit` is set in the ids that count toward the loss. */
   tokens: Uint32Array | string;
 }
@@ -32,7 +25,7 @@ export const encodingVersion = 10;
  * Increase this number to renew the token cache: if a field of {@link Description} is added or redefined, or if the
  * tokens of some rows change while {@link encodingVersion} stays the same.
  */
-const descriptionVersion = 9;
+const descriptionVersion = 10;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError } from '../../errors/program-error.ts';
+import type { ChatTemplate } from '../chat/chat-template.ts';
 import {
   type Chat,
   commonLength,
@@ -16,8 +17,9 @@ import {
 } from '../chat/messages.ts';
 import { reasoningRemark, remarks } from '../chat/remarks.ts';
 import { entriesOf, isDict, toJson } from '../files/python-values.ts';
+import { isNumber } from '../labels/label-table.ts';
 import { Cells } from './cells.ts';
-import { classifiedRow, isNumber, type LabelFormat, pairColumn, type RowLabel } from './classified-rows.ts';
+import { classifiedRow, type LabelFormat, pairColumn, type RowLabel } from './classified-rows.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
 /** The format of a file's rows. `preference` and `classification` are available only to built-in programs. */
@@ -39,26 +41,38 @@ export interface DocumentOptions {
   columns?: Readonly<Partial<Record<string, string | false>>> | undefined;
 }
 
-export interface RowFormat extends Omit<DocumentOptions, 'format'> {
+/** How the rows of a source were understood. A job stores it, and so reads them in the same way when it resumes. */
+export interface Layout {
+  /** The formats of the source's files. */
+  formats: TextFormat[];
+  /** Whether some rows are chats. If so, the chat template is also applied to plain prompts and answers. */
+  hasChats: boolean;
+}
+
+/** What the program and its user say about the rows of a source. */
+export interface SourceOptions extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
   /** Whether a built-in program reads the rows. Errors then give their advice as lines of a manifest. */
   isBuiltin?: boolean | undefined;
   /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
-  /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
-  hasChats?: boolean | undefined;
   /** Whether the user has set a chat template, which then applies to prompts that are strings. */
   appliesTemplate?: boolean | undefined;
-  /** Whether a prompt and its answer, which are strings, already have the chat template. Default: they do not. */
-  isTemplated?: (prompt: string, answer: string) => boolean;
-  /** Removes the token that ends a turn from the end of an answer. Default: the answer stays as it is. */
-  withoutEnd?: (answer: string) => string;
-  /** Whether the rows are from a CSV file, which can store messages only as strings. */
-  isCsv?: boolean | undefined;
   /** Set for `classification`. */
   labels?: LabelFormat;
   /** Whether a model scores each side of a preference pair as a whole, instead of predicting its tokens. */
   scoresPairs?: boolean;
+  /** The layout that the source has had so far. It decides wherever a file allows several. */
+  layout?: Layout | undefined;
+}
+
+/** How the rows of one file are converted. */
+export interface RowFormat extends SourceOptions {
+  format: TextFormat;
+  /** Whether the rows are from a CSV file, which can store messages only as strings. */
+  isCsv?: boolean | undefined;
+  /** Default: no string has the template, and an answer keeps its end token. */
+  template?: () => Pick<ChatTemplate, 'isAppliedTo' | 'withoutEnd'>;
 }
 
 interface Completion {
@@ -104,35 +118,36 @@ export const standardColumns = [
 ];
 
 /** The names of the columns to read from a file. The file need not have all of them. */
-export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
+export function columnsOf({ format, column, promptColumn, labels, columns = {} }: SourceOptions): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
   const second = labels?.pairColumn ?? (columns[pairColumn] && pairColumn);
   const needed = format === 'text' || labels ? [column ?? 'text', second || [], labels?.column ?? []].flat() : all;
   return [...new Set(needed.flatMap((name) => (name in columns ? columns[name] || [] : name)))];
 }
 
-/** The name that the column of the classes has in the file. */
-export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] || labels.column);
-
 /**
  * Detects a row's format from its columns.
  * @returns undefined if the row lacks the columns of every format
  * @throws ProgramError if the row is a DPO preference pair, and Error if the row is invalid
  */
-export function detectFormat(row: unknown, options: RowFormat): TextFormat | undefined {
+export function detectFormat(row: unknown, options: SourceOptions): TextFormat | undefined {
   const { format, column, promptColumn } = options;
   if (format !== undefined) return format;
   if (promptColumn !== undefined) return 'prompt-completion';
   const cells = new Cells(row, options);
   if (column !== undefined) return Array.isArray(cells.peek(column)) ? 'messages' : 'text';
-  const formatWith = (has: (column: string) => boolean) => {
-    // In ShareGPT data, a row with messages and a `chosen` answer is a preference pair, and not a chat.
-    if ((has('messages') || has('conversations')) && !isObject(cells.peek('chosen'))) return 'messages';
-    if (has('prompt') && cells.has('completion')) return 'prompt-completion';
-    if (has('instruction') && cells.has('output')) return 'alpaca';
-    return has('text') ? 'text' : undefined;
+  const formatsWith = (has: (column: string) => boolean) => {
+    const fits = {
+      // In ShareGPT data, a row with messages and a `chosen` answer is a preference pair, and not a chat.
+      messages: (has('messages') || has('conversations')) && !isObject(cells.peek('chosen')),
+      'prompt-completion': has('prompt') && cells.has('completion'),
+      alpaca: has('instruction') && cells.has('output'),
+      text: has('text'),
+    };
+    return (['messages', 'prompt-completion', 'alpaca', 'text'] as const).filter((each) => fits[each]);
   };
-  const found = formatWith(cells.isMapped) ?? formatWith(cells.has) ?? formatWith(cells.exists);
+  const candidates = [cells.isMapped, cells.has, cells.exists].flatMap(formatsWith);
+  const found = candidates.find((each) => options.layout?.formats.includes(each)) ?? candidates[0];
   if (found !== undefined) return found;
   if (cells.has('chosen') && cells.has('rejected'))
     throw new ProgramError('badData', 'the rows are preference pairs; use the program dpo');
@@ -142,8 +157,8 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat | und
 }
 
 /** Converts a row to a training example. Throws if the row does not match `format`. */
-export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat): Example {
-  const { column, promptColumn, labels } = options;
+export function exampleOf(cells: Cells, options: RowFormat): Example {
+  const { format, column, promptColumn, labels } = options;
   if (format === 'classification') return { kind: 'classified', ...classifiedRow(cells, column ?? 'text', labels!) };
   if (format === 'text') return { kind: 'text', text: cells.text(column ?? 'text') };
   const prompt = promptColumn ?? 'prompt';
@@ -299,7 +314,7 @@ const messagesColumn = (cells: Cells) =>
  * have a system prompt.
  */
 function completionOf(cells: Cells, prompt: string, completion: string, options: RowFormat): Completion | Chat {
-  const isChat = options.hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system');
+  const isChat = options.layout?.hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system');
   if (!isChat && !options.appliesTemplate) return plainOf(cells, prompt, completion);
   if (hasTemplate(cells, prompt, completion, options)) return plainOf(cells, prompt, completion);
   if (!isChat) cells.remarks.add(remarks.stringsAsChat);
@@ -307,11 +322,11 @@ function completionOf(cells: Cells, prompt: string, completion: string, options:
 }
 
 /** Reads the answer of a chat from a column, which has either messages or a string. */
-function answerOf(cells: Cells, column: string, { withoutEnd }: RowFormat): Turn[] {
+function answerOf(cells: Cells, column: string, { template }: RowFormat): Turn[] {
   if (cells.isChat(column)) return turnsOf(cells, column, 'assistant');
   // Strings that were written for plain text often end with EOS, which the template would write a second time.
   const answer = cells.text(column);
-  return [turnOf({ role: 'assistant', content: withoutEnd?.(answer) ?? answer }, 'message 1')];
+  return [turnOf({ role: 'assistant', content: template?.().withoutEnd(answer) ?? answer }, 'message 1')];
 }
 
 /** Reads Alpaca's `instruction` and an answer. */
@@ -326,10 +341,10 @@ function plainOf(cells: Cells, prompt: string, completion: string): Completion {
 }
 
 /** Whether a prompt and its answer are strings to which the chat template has been applied already. */
-function hasTemplate(cells: Cells, prompt: string, answer: string, { isTemplated }: RowFormat): boolean {
+function hasTemplate(cells: Cells, prompt: string, answer: string, { template }: RowFormat): boolean {
   const [promptText, answerText] = [prompt, answer].map((name) => !cells.isChat(name) && cells.peek(name));
   if (typeof promptText !== 'string' || typeof answerText !== 'string') return false;
-  if (!isTemplated?.(promptText, answerText)) return false;
+  if (!template?.().isAppliedTo(promptText, answerText)) return false;
   cells.remarks.add(remarks.templatedStrings);
   return true;
 }
@@ -380,7 +395,7 @@ function preferenceOf(cells: Cells, options: RowFormat): Example {
   const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, answerOf(cells, name, options)));
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
   if (cells.has('instruction')) return pair((name) => instructionOf(cells, name, options));
-  if (options.hasChats)
+  if (options.layout?.hasChats)
     throw cells.errorAbout('prompt', 'the row has no prompt, which it needs because other rows are chats');
   const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (cells.isChat(name) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
@@ -429,3 +444,5 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
     variables: { ...(tools.length > 0 && { tools }), ...Object.fromEntries(entriesOf(others)) },
   };
 }
+
+export const mayBeChat = (format: TextFormat): boolean => format === 'prompt-completion' || format === 'preference';

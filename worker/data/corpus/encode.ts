@@ -12,12 +12,12 @@ import {
   type Document,
   type Example,
   exampleOf,
+  mayBeChat,
   promptTextOf,
   type RowFormat,
   remarkOn,
   splitTextOf,
   systemTextOf,
-  type TextFormat,
 } from './documents.ts';
 
 /** This bit is set in a token id if the token is a label, that is, if predicting it counts toward the loss. */
@@ -47,6 +47,8 @@ export interface EncodedRow {
   label?: string;
   /** The label as a number, or the margin of a scored pair. */
   score?: number;
+  /** Set if the prompt is a string outside a chat. It is `templated` if it has a special token. */
+  prompt?: 'plain' | 'templated';
   /** The summary counts the rows that have each remark. */
   remarks: string[];
   /** The value of a column `label` that nothing has used: true, false, or `other` if it is not a flag. */
@@ -82,25 +84,26 @@ export class Encoder {
   }
 
   /**
-   * Tokenizes a row. A row that is classified or scored is one sequence, with an extra token at its end that is
-   * reserved for the label's index. If the row has two texts, `labelBit` marks the token after the first text.
+   * Tokenizes a row. A row that is classified or scored is one sequence, with one more token at its end, like
+   * the last label of other sequences. If the row has two texts, `labelBit` marks the token after the first text.
    * @throws ProgramError if the chat template is missing or unusable, and Error if the row is invalid
    */
-  encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
-    const cells = new Cells(row, columns);
-    const example = exampleOf(cells, format, {
-      ...columns,
-      isTemplated: this.#isTemplated,
-      withoutEnd: this.#withoutEnd,
-    });
-    const encoded = this.#encodeExample(example, cells.unused, columns.scoresPairs === true);
+  encodeRow(row: unknown, rowFormat: RowFormat): EncodedRow {
+    const { format } = rowFormat;
+    const cells = new Cells(row, rowFormat);
+    const example = exampleOf(cells, { ...rowFormat, template: this.#chatTemplate });
+    const encoded = this.#encodeExample(example, cells.unused, rowFormat.scoresPairs === true);
     const remarks = [remarkOn(example) ?? []].flat();
     if (format === 'text' || format === 'classification' || example.kind === 'untrained')
       return { ...encoded, remarks };
     const chats = (example.kind === 'preference' ? [example.chosen, example.rejected] : [example]).filter(isChat);
     const system = systemTextOf(example);
+    const prompt = mayBeChat(format) && !rowFormat.layout?.hasChats && cells.peek('prompt');
     return {
       ...encoded,
+      ...(typeof prompt === 'string' && {
+        prompt: sourceOf(this.#tokenizer)?.specialPattern?.test(prompt) ? 'templated' : 'plain',
+      }),
       remarks: [
         ...new Set([...cells.remarks, ...remarks, ...chats.flatMap((chat) => this.#chatTemplate().remarksOn(chat))]),
       ],
@@ -109,9 +112,6 @@ export class Encoder {
         cells.has('label') && { unusedLabel: flagOf(cells.peek('label')) ?? 'other' }),
     };
   }
-
-  readonly #isTemplated = (prompt: string, answer: string) => this.#chatTemplate().isAppliedTo(prompt, answer);
-  readonly #withoutEnd = (answer: string) => this.#chatTemplate().withoutEnd(answer);
 
   #encodeExample(example: Example, unused: string[], scoresPairs: boolean): Omit<EncodedRow, 'remarks'> {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
@@ -191,7 +191,7 @@ export class Encoder {
     return sequences.map((sequence) => this.#tokenize(sequence));
   }
 
-  #chatTemplate(): ChatTemplate {
+  readonly #chatTemplate = (): ChatTemplate => {
     const { chatTemplate } = this.#settings;
     if (chatTemplate === undefined) {
       const advice = "use the model's Instruct variant, or set chatTemplate";
@@ -199,7 +199,7 @@ export class Encoder {
     }
     this.#template ??= new ChatTemplate(chatTemplate, this.#tokenizer, this.#settings);
     return this.#template;
-  }
+  };
 
   /** Tokenizes `text`. As in transformers, a token is a label if it overlaps one of the character ranges in `spans`. */
   #tokenize({ text, spans }: LabelledText): Uint32Array {

@@ -1,23 +1,22 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { TokenizerSource } from '../tokenizer/tokenizer.ts';
-import type { RowFormat, TextFormat } from './documents.ts';
+import type { RowFormat } from './documents.ts';
 import type { EncodedRow, Encoder, EncodeSettings } from './encode.ts';
 
 export interface EncodeRequest {
   rows: readonly unknown[];
-  format: TextFormat;
-  columns: RowFormat;
+  rowFormat: RowFormat;
 }
 
 /** For each row, its tokens or an error message. `problem` is an error that affects all rows. */
 export type EncodeResult = { rows: (EncodedRow | string)[] } | { problem: string };
 
-export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRequest): EncodeResult {
+export function encodeRows(encoder: Encoder, { rows, rowFormat }: EncodeRequest): EncodeResult {
   const results: (EncodedRow | string)[] = [];
   for (const row of rows) {
     try {
-      results.push(encoder.encodeRow(row, format, columns));
+      results.push(encoder.encodeRow(row, rowFormat));
     } catch (error) {
       if (error instanceof ProgramError) return { problem: error.message };
       results.push((error as Error).message);

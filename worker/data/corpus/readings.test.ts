@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { corpusAt } from '../testing/corpus.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { parseTokenizer } from '../tokenizer/tokenizer.ts';
 import { readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
-import { openCorpus } from './text-dataset.ts';
 
 const user = { role: 'user', content: 'q' };
 const answer = (content: unknown, more = {}) => ({ role: 'assistant', content, ...more });
@@ -28,7 +28,7 @@ describe('how a row is read', () => {
   /** Returns each sequence, with its trained text in ⟦brackets⟧. */
   async function read(rows: object[], options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
     const file = server.write('a.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
-    const { corpus } = await openCorpus(file, { tokenizer, chatTemplate: withField, ...options });
+    const { corpus } = await corpusAt(file, { tokenizer, chatTemplate: withField, ...options });
     return Array.from(corpus.ends, (end, at) => {
       const pieces = Array.from(readTokens(corpus, corpus.ends[at - 1] ?? 0, end), (token) =>
         token >= labelBit ? `⟦${tokenizer.decode([token - labelBit])}⟧` : tokenizer.decode([token]),

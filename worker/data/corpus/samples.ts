@@ -7,9 +7,6 @@ import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import {
-  chooseMaxDocuments,
-  chooseSequenceLength,
-  countSamples,
   neededLengths,
   type PackingPlan,
   type PackingRequest,
@@ -71,7 +68,8 @@ export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDat
  * `chosenLengths[index]` positions.
  */
 export function pairedSamples(corpus: Corpus, options: SampleOptions): PackedDataset & Pick<PairPlan, 'chosenLengths'> {
-  const planned = reported(corpus, options, pairPlan(corpus, options));
+  const create = () => planPairs(corpus, requestOf(corpus, options));
+  const planned = reported(corpus, options, sharedAcrossThreads(keyOf('pairs', corpus, options), create));
   return { ...packed(corpus, planned, options), chosenLengths: planned.chosenLengths };
 }
 
@@ -108,9 +106,6 @@ export function numberPadding(
   for (let at = start; at < positions.length; at++) positions[at] = Math.max(1, positions[at - 1]! + step);
 }
 
-/** The number of samples of {@link packedSamples}. */
-export const countPacked = (corpus: Corpus, options: SampleOptions) => countSamples(corpus, requestOf(corpus, options));
-
 export const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The {@link neededLengths} of a corpus's rows. */
@@ -118,19 +113,6 @@ export const rowLengthsOf = (corpus: Corpus): Uint32Array =>
   sharedAcrossThreads(JSON.stringify(['row lengths', corpus.checksum, corpus.numRows, corpus.formats]), () =>
     neededLengths(corpus, corpus.numRows, hasPairs(corpus)),
   );
-
-export type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
-
-/** Chooses `sequenceLength` and `maxDocuments` for packing. The length may grow up to `maxLength`. */
-export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: number): SampleShape {
-  if (hasPairs(corpus) && !corpus.isScored)
-    return { sequenceLength: options.sequenceLength, maxDocuments: pairPlan(corpus, options).maxDocuments };
-  return sharedAcrossThreads(keyOf(`shape up to ${maxLength}`, corpus, options), () => {
-    const request = requestOf(corpus, options);
-    const sequenceLength = chooseSequenceLength(corpus, request, maxLength);
-    return { sequenceLength, maxDocuments: chooseMaxDocuments(corpus, { ...request, sequenceLength }) };
-  });
-}
 
 /** Concatenates the tokens of all rows and cuts them into samples of `sequenceLength`, ignoring row boundaries. */
 export function concatenatedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
@@ -161,7 +143,10 @@ export function keyOf(kind: string, { checksum, formats }: Corpus, options: Samp
   return JSON.stringify([kind, checksum, formats, options.name, options.sequenceLength, options.maxDocuments]);
 }
 
-function requestOf(corpus: Corpus, options: SampleOptions): PackingRequest {
+export function requestOf(
+  corpus: Corpus,
+  options: Pick<SampleOptions, 'sequenceLength' | 'maxDocuments' | 'neverCuts' | 'includes'>,
+): PackingRequest {
   const { rows, kinds } = corpus;
   const { sequenceLength, maxDocuments, neverCuts, includes = () => true } = options;
   const lengths = neverCuts ? rowLengthsOf(corpus) : undefined;
@@ -178,9 +163,6 @@ function plan(corpus: Corpus, options: SampleOptions): PackingPlan {
   const create = () => planPacking(corpus, requestOf(corpus, options));
   return reported(corpus, options, sharedAcrossThreads(keyOf('packing', corpus, options), create));
 }
-
-const pairPlan = (corpus: Corpus, options: SampleOptions) =>
-  sharedAcrossThreads(keyOf('pairs', corpus, options), () => planPairs(corpus, requestOf(corpus, options)));
 
 function reported<Plan extends PackingPlan>(corpus: Corpus, options: SampleOptions, planned: Plan): Plan {
   const { starts, lengths, sampleEnds } = planned;

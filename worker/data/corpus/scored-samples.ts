@@ -1,5 +1,7 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { IndexedDataset } from '../../program/define.ts';
+import { labelSizesOf } from '../labels/label-table.ts';
+import type { Targets } from '../labels/label-targets.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { joinTexts, separateTexts, truncateTexts } from '../tokenizer/special-tokens.ts';
 import { sourceOf } from '../tokenizer/tokenizer.ts';
@@ -10,20 +12,6 @@ import { idOf, keyOf, numberPadding, report, type SampleOptions } from './sample
 
 /* The samples of models that score whole texts: classifiers and reward models. Each row is at most one sequence. */
 
-/** What a classifier should output for the rows of a corpus. */
-export interface Targets {
-  /** The number of values of a target. */
-  size: number;
-  /** Class indices are integers, and all other targets are floats. */
-  array: typeof Int32Array | typeof Float32Array;
-  /** Whether the rows with this index in `corpus.labels` are dropped, because they have no class. */
-  isUnlabelled: (label: number) => boolean;
-  of: (label: number, score: number) => ArrayLike<number>;
-  /** Describes the selected rows for the summary. `sizes` has the number of rows with each of `corpus.labels`. */
-  describe: (sizes: Uint32Array, scores: Float32Array) => string;
-  warning?: string | undefined;
-}
-
 const lengthOf = ({ ends }: Corpus, at: number) => ends[at]! - (ends[at - 1] ?? 0) - 1;
 
 /** Reads a sequence. `firstEnd` is the end of the first text, or undefined if there is no second text. */
@@ -31,7 +19,7 @@ function readSequence(corpus: Corpus, at: number) {
   const tokens = readTokens(corpus, corpus.ends[at - 1] ?? 0, corpus.ends[at]!);
   const marked = tokens.findIndex((token) => token >= labelBit);
   const ids = Array.from(tokens.subarray(0, -1), idOf);
-  return { ids, firstEnd: marked < ids.length ? marked : undefined, label: idOf(tokens.at(-1)!) };
+  return { ids, firstEnd: marked < ids.length ? marked : undefined };
 }
 
 const includedOf = ({ rows }: Corpus, { includes = () => true }: SampleOptions) =>
@@ -78,7 +66,7 @@ function packedInputs(documents: readonly (readonly number[])[], options: Sample
 
 /**
  * Returns the samples of a classifier. As in transformers, a cut text keeps its special tokens, and loses its start if
- * the tokenizer's `truncation_side` is `left`. `labelSizes` has the number of rows with each of `corpus.labels`.
+ * the tokenizer's `truncation_side` is `left`.
  * @param slots for a decoder, the number of rows for which a sample has targets. An encoder's sample is one row.
  */
 export function classifiedSamples(
@@ -86,16 +74,11 @@ export function classifiedSamples(
   options: SampleOptions,
   targets: Targets,
   slots: number | undefined,
-): IndexedDataset & { labelSizes: Uint32Array } {
+): IndexedDataset {
   const { tokenizer, sequenceLength, padId } = options;
-  const { ends, scores } = corpus;
-  const labelSizes = new Uint32Array(corpus.labels.length);
+  const { labelIds, scores } = corpus;
   const included = includedOf(corpus, options);
-  const labelled = included.filter((row) => {
-    const label = idOf(readTokens(corpus, ends[row]! - 1, ends[row]!)[0]!);
-    labelSizes[label]!++;
-    return !targets.isUnlabelled(label);
-  });
+  const labelled = included.filter((row) => !targets.isUnlabelled(labelIds[row]!));
   const unlabelled = included.length - labelled.length;
   if (labelled.length === 0 && unlabelled > 0)
     throw new ProgramError('badData', `all rows of the ${options.name} have the label -1; use rows with a class`);
@@ -103,21 +86,21 @@ export function classifiedSamples(
   const rows = slots === undefined ? labelled : labelled.filter((row) => lengthOf(corpus, row) > 0);
   const { numSamples, sequencesOf } = packed(corpus, rows, options);
   const note = targets.describe(
-    labelSizes,
+    labelSizesOf(corpus, options.includes!),
     Float32Array.from(rows, (row) => scores[row]!),
   );
   const first = () => Uint32Array.from(readSequence(corpus, rows[0]!).ids);
   const counts = countsOf(corpus, labelled, rows, sequenceLength);
-  report(corpus, options, counts, numSamples, first, { unlabelled, note, warning: targets.warning });
+  report(corpus, options, counts, numSamples, first, { unlabelled, note, warning: targets.doubts.join('; ') });
 
   const { templates, truncatesLeft, hasTokenTypes } = sourceOf(tokenizer)!;
   const readRow = (row: number) => {
-    const { ids, firstEnd, label } = readSequence(corpus, row);
+    const { ids, firstEnd } = readSequence(corpus, row);
     const texts = truncateTexts(templates, separateTexts(templates, ids, firstEnd), sequenceLength, truncatesLeft);
     const joined = joinTexts(templates, texts);
     // The special tokens alone may exceed a very short sequence.
     const fitting = (values: number[]) => values.slice(0, sequenceLength);
-    return { ids: fitting(joined.ids), types: fitting(joined.types), target: targets.of(label, scores[row]!) };
+    return { ids: fitting(joined.ids), types: fitting(joined.types), target: targets.of(labelIds[row]!, scores[row]!) };
   };
   const padded = (values: readonly number[], padding = 0) =>
     Int32Array.from({ length: sequenceLength }, (_, at) => values[at] ?? padding);
@@ -140,7 +123,7 @@ export function classifiedSamples(
       y,
     };
   };
-  return { numSamples, getItem, labelSizes };
+  return { numSamples, getItem };
 }
 
 /**

@@ -1,15 +1,14 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { formatCount, quoted } from '../../format.ts';
+import { quoted } from '../../format.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { newReadings } from '../chat/remarks.ts';
-import { type DataFiles, type FileOptions, type FileRole, openFiles, optionsFor } from '../files/files.ts';
+import { type DataFile, type DataFiles, type FileOptions, openFiles, optionsFor } from '../files/files.ts';
 import { textExtensions } from '../files/rows.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownOptions } from '../samples.ts';
-import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../scope.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { loadTokenizer, sourceOf } from '../tokenizer/tokenizer.ts';
 import { type Corpus, loadCorpus, usesChatTemplate } from './corpus.ts';
-import { type DocumentOptions, type RowFormat, standardColumns, textFormats } from './documents.ts';
+import { type DocumentOptions, type Layout, type SourceOptions, standardColumns, textFormats } from './documents.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
 import { checkCount, type PackedDataset, type SequenceDataset } from './sequence.ts';
 
@@ -82,8 +81,11 @@ export async function textDataset<Options extends TextDatasetOptions>(
   checkChoice('format', options.format, textFormats);
   for (const column of Object.keys(options.columns ?? {})) checkChoice('a key of columns', column, standardColumns);
   const appliesTemplate = options.chatTemplate !== undefined;
-  const { corpus, tokenizer, name } = await openCorpus(dataFiles, { ...corpusOptions, appliesTemplate });
-  if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().text = { hasChats: true };
+  const files = await openFiles(dataFiles, textExtensions, options);
+  const { corpus, tokenizer } = await openCorpus(files, { ...corpusOptions, appliesTemplate });
+  refuseFlagsAsLabel(corpus, false);
+  const name = nameOf(files[0]!.name) + (files.length > 1 ? ` and ${files.length - 1} more` : '');
+  if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().hasChats = true;
   const isText = corpus.formats.join() === 'text';
   const packing = givenPacking ?? isText;
   if (packing === true && !isText)
@@ -113,14 +115,18 @@ function summarizeEndMarkers({ missingEndMarkers = [] }: Tokenizer): void {
 
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
 
-/** Tokenizes the files at most once per rank. The returned `name` describes the files, for use in error messages. */
+export type CorpusOptions = Omit<
+  TextDatasetOptions,
+  'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'
+> &
+  SourceOptions;
+
+/** Tokenizes the files at most once per rank. */
 export async function openCorpus(
-  dataFiles: DataFiles,
-  options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,
-  role: FileRole = {},
-): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string; files: string[] }> {
-  const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
-  const files = await openFiles(dataFiles, textExtensions, options, role);
+  files: readonly DataFile[],
+  options: CorpusOptions,
+): Promise<{ corpus: Corpus; tokenizer: Tokenizer }> {
+  const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, layout, ...source } = options;
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
   for (const { name, instead, exported } of sourceOf(tokenizer)?.ignored ?? []) {
     const message = `the tokenizer's setting ${name} is ignored${exported ? ', and changed in the export' : ''}`;
@@ -136,12 +142,27 @@ export async function openCorpus(
     specialTokens: { ...(eosId !== undefined && { eos_token: tokenizer.decode([eosId]) }), ...tokenizer.specialTokens },
     assistantOnlyLoss,
   };
-  const key = JSON.stringify(['textDataset', dataFiles, options, role.heldOut]);
-  const corpus = await sharedAcrossThreads(key, () => loadCorpus({ files, tokenizer, settings, columns }));
+  const key = JSON.stringify(['corpus', files.map(({ name }) => name), options]);
+  const corpus = await sharedAcrossThreads(key, async () => {
+    // The layout is part of the cache's key, so a job that resumes passes it only if it makes a difference.
+    const found = await loadCorpus({ files, tokenizer, settings, options: source });
+    const isAsBefore = (before: Layout) =>
+      found.formats.every((format) => before.formats.includes(format)) && (found.hasChats || !before.hasChats);
+    if (layout === undefined || isAsBefore(layout)) return found;
+    return await loadCorpus({ files, tokenizer, settings, options: { ...source, layout } });
+  });
   registerInput('files', () => [corpus.ends.length, corpus.checksum]);
-  for (const [remark, rows] of Object.entries(corpus.remarks))
-    if (newReadings.has(remark))
-      noteNewDefault(`the data has ${formatCount(rows, 'row')} ${remark}`, newReadings.get(remark));
-  const others = files.length > 1 ? ` and ${files.length - 1} more` : '';
-  return { corpus, tokenizer, name: nameOf(files[0]!.name) + others, files: files.map(({ name }) => name) };
+  return { corpus, tokenizer };
+}
+
+/** Throws ProgramError if a column `label` may mark the rows to train, or mean something else. */
+export function refuseFlagsAsLabel({ fileWithFlags }: Corpus, isBuiltin: boolean): void {
+  if (fileWithFlags === undefined) return;
+  const problem = `column label of ${fileWithFlags} has only true and false, or 1 and 0, so it may mark the rows to train, or mean something else`;
+  const selecting = `to train only the rows with true or 1, set columns: { label: ${isBuiltin ? 'label' : "'label'"} }`;
+  const where = isBuiltin ? ', as in data: { path, columns }' : '';
+  throw new ProgramError(
+    'badData',
+    `${problem}; ${selecting}, and to train all rows, columns: { label: false }${where}`,
+  );
 }

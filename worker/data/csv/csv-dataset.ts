@@ -1,10 +1,9 @@
 import { z } from 'zod';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
 import { type DataFile, type DataFiles, openFiles } from '../files/files.ts';
-import { classNamed, distinctNames, groupedByCase, normalizedLabel } from '../labels/class-names.ts';
+import { classNamed, distinctNames, normalizedLabel, refuseAlikeClasses } from '../labels/class-names.ts';
 import { SampleError } from '../sample-error.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type ReadColumn, readColumns, type WantedColumn } from './columns.ts';
@@ -171,18 +170,8 @@ function fit(
   if (classes !== undefined) return { features, target: { name: target, categories: classes.map(normalizedLabel) } };
   // An empty cell means that the label is missing, so the empty string is not a class.
   const categories = listed(target).categories.filter((name) => name !== '');
-  refuseAlikeClasses(target, categories);
+  refuseAlikeClasses(categories, `the column ${target} of csvDataset`);
   return { features, target: { name: target, categories } };
-}
-
-function refuseAlikeClasses(column: string, classes: readonly string[]): void {
-  const groups = groupedByCase(classes);
-  const alike = groups.find((group) => group.length > 1);
-  if (alike === undefined) return;
-  const problem = `found the classes ${alike.map(quoted).join(' and ')} in ${column}, which differ only in case`;
-  const line = (listed: readonly string[]) => `classes: [${listed.map(quoted).join(', ')}]`;
-  const merged = groups.map(([first]) => first!);
-  throw invalid(`${problem}; if they are one class, set ${line(merged)}; if not, set ${line(classes)}`);
 }
 
 const invalid = (problem: string) => new ProgramError('badData', `csvDataset ${problem}`);

@@ -5,6 +5,8 @@ import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { z } from 'zod';
 import { cacheRoot } from '../../install/cache.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs, touch } from '../../io/create-once.ts';
 
 const unusedEntryMs = 30 * 24 * 3_600_000;
@@ -82,3 +84,12 @@ export async function cachedFolder(
   touch(entry, clock());
   return entry;
 }
+
+/** Returns a handler that adds advice to a failed system call. The cache needs `room` to store `what`. */
+export const failedToCache =
+  (what: string, room: string) =>
+  (error: unknown): never => {
+    if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
+    const advice = `set HAYATE_TOKEN_CACHE to a writable directory with room for ${room}`;
+    throw new DataUnavailableError(`cannot store ${what}: ${error.message}; ${advice}`, { cause: error });
+  };

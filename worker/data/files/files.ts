@@ -14,7 +14,7 @@ import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { rangesOf } from '../../io/storage/readable-file.ts';
 import { nameOf } from '../opened-inputs.ts';
-import { addSummary, dataScope, noteNewDefault, sharedAcrossThreads } from '../scope.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { folderOfGlob, refuseMixedFiles } from './named-splits.ts';
 import { S3File } from './s3-file.ts';
 
@@ -184,7 +184,6 @@ function withoutHeldOut(files: string[], { heldOut = [] }: FileRole): string[] {
   const { kept = [], left = [] } = Object.groupBy(files, (file) => (taken.has(identityOf(file)) ? 'left' : 'kept'));
   if (kept.length === 0 || left.length === 0) return files;
   addSummary(`training data: without ${listOfFiles(left)}, which validationData names`);
-  noteNewDefault('the files of validationData are not trained', 'list all files in data');
   return kept;
 }
 
@@ -245,10 +244,7 @@ function dataFilesAmong(all: readonly string[], directory: string, extensions: R
   const ignored = all.filter((name) => !isData(name)).sort();
   if (ignored.length > 0)
     addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);
-  const found = all.filter(isData);
-  if (found.some((name) => /\.ndjson(\.gz)?$|\.\w*[A-Z]\w*(\.gz)?$/.test(name)))
-    noteNewDefault('.ndjson files, and extensions in upper case, are read', 'list the other files');
-  return found;
+  return all.filter(isData);
 }
 
 const maxListedFiles = 5;

@@ -137,14 +137,9 @@ export async function deepGrayWarning(
   return undefined;
 }
 
-/** Like {@link deepGrayWarning}, for the PNG and TIFF files of a folder. */
-export function deepGrayWarningOfFolder(
-  root: string,
-  { numSamples, pathOf }: ImageFolder,
-): Promise<string | undefined> {
-  const candidates = Uint32Array.from(Array(numSamples).keys()).filter((index) =>
-    /\.(png|tiff?)$/i.test(pathOf(index)),
-  );
+/** Like {@link deepGrayWarning}, for the PNG and TIFF files among the images at `indices`. */
+export function deepGrayWarningOfFolder(root: string, { pathOf }: ImageFolder, indices: Uint32Array) {
+  const candidates = indices.filter((index) => /\.(png|tiff?)$/i.test(pathOf(index)));
   return deepGrayWarning(candidates.length, (at) => {
     const file = pathOf(candidates[at]!);
     return { name: quoted(file), read: () => readListed(path.join(root, file), maxImageFileBytes, root) };

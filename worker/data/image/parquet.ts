@@ -3,25 +3,24 @@ import { appendFileSync, closeSync, existsSync, openSync, readFileSync, readSync
 import path from 'node:path';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { version } from '@hayate/crds/version.ts';
-import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { confine, OutsideFolderError, readConfined } from '../../io/local-files.ts';
 import { splitHashOf } from '../content-split.ts';
-import { throttledProgress } from '../corpus/tokenize-files.ts';
-import { cachedFolder, tokenCacheDirectory } from '../files/cache.ts';
+import { cachedFolder, failedToCache, tokenCacheDirectory } from '../files/cache.ts';
 import { type DataFile, isRemote, mapFiles, versionOf } from '../files/files.ts';
 import { unboxed } from '../files/python-values.ts';
 import { type Row, readRows } from '../files/rows.ts';
 import { normalizedLabel } from '../labels/class-names.ts';
+import { emptyTable, type LabelTable, labelIdOf } from '../labels/label-table.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
-import { dataScope } from '../scope.ts';
+import { dataScope, throttledProgress } from '../scope.ts';
 import { maxImageFileBytes } from './folder.ts';
 
 export interface ImageColumns {
   imageColumn: string;
   labelColumn: string;
-  /** For each file, the classes that it names for its label column, if it does. */
-  classLists: (string[] | undefined)[];
+  /** The lists of classes that the files name for their label column. */
+  classLists: string[][];
 }
 
 /**
@@ -58,7 +57,7 @@ export async function findImageColumns(
   const imageColumn = given.imageColumn ?? only('imageColumn', 'images', imageColumns);
   const labelColumns = usualLabels.length > 0 ? usualLabels : [...classNames.keys()];
   const labelColumn = given.labelColumn ?? only('labelColumn', 'classes', labelColumns);
-  const classLists = footers.map((footer, at) => {
+  const classLists = footers.flatMap((footer, at) => {
     const missing = [imageColumn, labelColumn].find((name) => !footer.allColumns.includes(name));
     if (missing !== undefined)
       throw new ProgramError(
@@ -66,8 +65,9 @@ export async function findImageColumns(
         `${files[at]!.name} has no column ${missing}; it has ${footer.allColumns.join(', ')}`,
       );
     const names = footer.classNames.get(labelColumn);
-    const areIndices = names?.every((name, index) => name === String(index));
-    return areIndices ? undefined : names?.map(normalizedLabel);
+    return names === undefined || names.every((name, index) => name === String(index))
+      ? []
+      : [names.map(normalizedLabel)];
   });
   return { imageColumn, labelColumn, classLists };
 }
@@ -76,18 +76,14 @@ export async function findImageColumns(
 const fields = ['endByte', 'label', 'splitHash', 'file', 'row', 'isPath'] as const;
 
 /** Unpacked Parquet files. It can be posted to other threads, which then share `index`. */
-export interface ImageTable {
-  numRows: number;
-  /** The distinct labels, as they are written. */
-  labels: string[];
+export interface ImageTable extends LabelTable {
   skipped: SkippedSample[];
   fileNames: string[];
   folder: string;
   index: Float64Array;
 }
 
-/** A row's `label` is an index into the table's `labels`. */
-export function fieldOf({ index }: ImageTable, row: number, field: (typeof fields)[number]): number {
+function fieldOf({ index }: Pick<ImageTable, 'index'>, row: number, field: (typeof fields)[number]): number {
   return index[row * fields.length + fields.indexOf(field)]!;
 }
 
@@ -104,27 +100,20 @@ export async function unpackImages(files: readonly DataFile[], columns: ImageCol
   const key = createHash('sha256')
     .update(JSON.stringify([version, fields, imageColumn, labelColumn, versions]))
     .digest('hex');
-  let folder: string;
-  try {
-    const cache = { root: tokenCacheDirectory(host.env), clock: host.clock };
-    folder = await cachedFolder(cache, key, (partial) => writeTable(partial, files, columns, onRead), onRead);
-  } catch (error) {
-    if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
-    const advice = 'set HAYATE_TOKEN_CACHE to a writable directory with room for the Parquet files';
-    throw new DataUnavailableError(`cannot unpack ${files[0]!.name}: ${error.message}; ${advice}`, { cause: error });
-  }
+  const cache = { root: tokenCacheDirectory(host.env), clock: host.clock };
+  const folder = await cachedFolder(cache, key, (partial) => writeTable(partial, files, columns, onRead), onRead).catch(
+    failedToCache(`the images of ${files[0]!.name}`, 'the Parquet files'),
+  );
   const stored = readFileSync(path.join(folder, 'index.bin'));
   const index = new Float64Array(new SharedArrayBuffer(stored.length));
   new Uint8Array(index.buffer).set(stored);
   const { labels, skipped } = JSON.parse(readFileSync(path.join(folder, 'table.json'), 'utf8')) as ImageTable;
-  return {
-    numRows: index.length / fields.length,
-    labels,
-    skipped,
-    fileNames: files.map(({ name }) => name),
-    folder,
-    index,
-  };
+  const table = emptyTable(index.length / fields.length, labels, columns.classLists);
+  for (const row of table.labelIds.keys()) {
+    table.labelIds[row] = fieldOf({ index }, row, 'label');
+    table.splitHashes[row] = fieldOf({ index }, row, 'splitHash');
+  }
+  return { ...table, skipped, fileNames: files.map(({ name }) => name), folder, index };
 }
 
 async function writeTable(
@@ -159,9 +148,15 @@ async function writeTable(
         }
         appendFileSync(images, image);
         endByte += Buffer.byteLength(image);
-        if (!labels.has(label)) labels.set(label, labels.size);
         const rowNumber = Number(row.position.replace('row ', ''));
-        index.push(endByte, labels.get(label)!, splitHashOf(image), at, rowNumber, Number(typeof image === 'string'));
+        index.push(
+          endByte,
+          labelIdOf(labels, label),
+          splitHashOf(image),
+          at,
+          rowNumber,
+          Number(typeof image === 'string'),
+        );
       }
     }
   } finally {

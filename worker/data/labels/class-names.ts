@@ -1,3 +1,6 @@
+import { ProgramError } from '../../errors/program-error.ts';
+import { quoted } from '../../format.ts';
+
 /** Trims a label and turns `1.0` into `1`, because pandas writes integers as floats in a column with empty cells. */
 export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
 
@@ -10,14 +13,37 @@ export function distinctNames(names: Iterable<string>): string[] {
   return Array.from(spellings, ([composed, all]) => (all.length === 1 ? all[0]! : composed));
 }
 
-/** Groups the names that differ only in case. */
-export const groupedByCase = (names: readonly string[]) => [
-  ...Map.groupBy(names, (name) => name.normalize().toLowerCase()).values(),
-];
-
 /** Returns the class that a label names in any spelling, or else the one class that differs from it only in case. */
 export function classNamed(label: string, classes: readonly string[]): string | undefined {
   if (classes.includes(label)) return label;
   const alike = classes.filter((name) => isSameName(name.toLowerCase(), label.toLowerCase()));
   return alike.length === 1 ? alike[0] : alike.find((name) => isSameName(name, label));
+}
+
+/**
+ * Throws ProgramError if two classes differ only in case, which is usually a typo, but not for letters.
+ * @param where names the data in the message
+ * @param named lists of classes that were named on purpose, such as those of the base model
+ */
+export function refuseAlikeClasses(
+  classes: readonly string[],
+  where: string,
+  named: readonly (readonly string[])[] = [],
+): void {
+  const groups = [...Map.groupBy(classes, (name) => name.normalize().toLowerCase()).values()];
+  const isIntended = (names: string[]) => named.some((list) => names.every((name) => list.includes(name)));
+  const alike = groups.find((names) => names.length > 1 && !isIntended(names));
+  if (alike === undefined) return;
+  const problem = `${where} has the classes ${alike.map(quoted).join(' and ')}, which differ only in case`;
+  const merged = groups.map(([first]) => first!);
+  const advice = `if they are one class, set ${classesLine(merged)}; if not, set ${classesLine(classes)}`;
+  throw new ProgramError('badData', `${problem}; ${advice}`);
+}
+
+const maxClassesInLine = 20;
+
+/** Writes the parameter `classes` as a line of a manifest. */
+export function classesLine(classes: readonly string[]): string {
+  const listed = classes.slice(0, maxClassesInLine).map(quoted);
+  return `classes: [${listed.join(', ')}${classes.length > listed.length ? ', …' : ''}]`;
 }

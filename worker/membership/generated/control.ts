@@ -72,11 +72,8 @@ export interface Question {
     { readonly $case: "weights"; readonly value: string }
     | { readonly $case: "tokens"; readonly value: TokenRange }
     | //
-    /** A model and the token that ends its answers, as JSON. The answer says whether LoRA trains that token's row. */
-    { readonly $case: "endToken"; readonly value: string }
-    | //
-    /** The value is not used. The answer has the defaults that the job takes over from its checkpoint, as JSON. */
-    { readonly $case: "resumedDefaults"; readonly value: boolean }
+    /** The value is not used. The answer is the job's data plan, as JSON. */
+    { readonly $case: "dataPlan"; readonly value: boolean }
     | undefined;
 }
 
@@ -639,11 +636,8 @@ export const Question: MessageFns<Question> = {
       case "tokens":
         TokenRange.encode(message.body.value, writer.uint32(50).fork()).join();
         break;
-      case "endToken":
-        writer.uint32(58).string(message.body.value);
-        break;
-      case "resumedDefaults":
-        writer.uint32(64).bool(message.body.value);
+      case "dataPlan":
+        writer.uint32(72).bool(message.body.value);
         break;
     }
     return writer;
@@ -710,20 +704,12 @@ export const Question: MessageFns<Question> = {
             message.body = { $case: "tokens", value: TokenRange.decode(reader, reader.uint32()) };
             continue;
           }
-          case 7: {
-            if (tag !== 58) {
+          case 9: {
+            if (tag !== 72) {
               break;
             }
 
-            message.body = { $case: "endToken", value: reader.string() };
-            continue;
-          }
-          case 8: {
-            if (tag !== 64) {
-              break;
-            }
-
-            message.body = { $case: "resumedDefaults", value: reader.bool() };
+            message.body = { $case: "dataPlan", value: reader.bool() };
             continue;
           }
         }

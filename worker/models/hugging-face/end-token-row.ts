@@ -1,20 +1,15 @@
 import { hash } from 'node:crypto';
-import { z } from 'zod';
 import { HubCache } from '../../io/hub/cache.ts';
 import { readConfined } from '../../io/local-files.ts';
-import { askRank0 } from '../../io/rank0.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import { type ModelTensor, readTensor } from '../files/source-tensor.ts';
 import { openModelFiles } from './model-source.ts';
-import { answerAboutWeights, hasWeights, openOutputHead, parseAnswer } from './weight-files.ts';
+import { hasWeights, openOutputHead } from './weight-files.ts';
 
 /*
  * Pretraining never shows the model some of its added tokens. Their rows of the output head all get the same updates,
  * and end up nearly parallel. If the token that ends an answer is one of them, no adapter can make the model prefer it
  * to the others. So causal-lm trains that row too.
- *
- * The decision changes the model's weights. Rank 0 therefore takes it for all ranks, and a job that resumes follows its
- * checkpoint.
  */
 
 /**
@@ -26,34 +21,15 @@ const minUntrainedCosine = 0.999;
 /** The rows of consecutive tokens are read together, since each read may be a request to the Hub. */
 const maxRowsPerRead = 256;
 
-export interface EndTokenQuestion {
-  model: ModelLocation;
-  endId: number;
-  /** The ids of the tokenizer's added tokens. */
-  addedIds: number[];
-  /** Whether the training data has answers that end with the token. */
-  hasChats: boolean;
-}
-
-/** Whether a new adapter must train the row of the end token. Throws ProgramError or DataUnavailableError. */
-export async function trainsEndToken(question: EndTokenQuestion): Promise<boolean> {
-  const text = await askRank0('trainsEndToken', JSON.stringify(question));
-  return text === undefined ? await needsTraining(question) : parseAnswer(text, z.boolean());
-}
-
 /**
- * Answers {@link trainsEndToken} on rank 0.
- * @param savedIds the tokens whose rows the job's checkpoint trains. Undefined if the job has no checkpoint.
+ * Whether a new adapter must train the row of the end token. Throws ProgramError or DataUnavailableError.
+ * @param addedIds the ids of the tokenizer's added tokens
  */
-export function answerEndToken(request: string, savedIds: readonly number[] | undefined): Promise<string> {
-  return answerAboutWeights(async () => {
-    const question = JSON.parse(request) as EndTokenQuestion;
-    return savedIds?.includes(question.endId) ?? (await needsTraining(question));
-  });
-}
-
-async function needsTraining({ model, endId, addedIds, hasChats }: EndTokenQuestion): Promise<boolean> {
-  if (!hasChats) return false;
+export async function needsTraining(
+  model: ModelLocation,
+  endId: number,
+  addedIds: readonly number[],
+): Promise<boolean> {
   const cache = model.commit === undefined ? undefined : new HubCache(model.name, process.env);
   const note = `${model.commit}.end-token-${hash('sha256', JSON.stringify([endId, addedIds])).slice(0, 16)}`;
   const notePath = cache?.findNote(note);

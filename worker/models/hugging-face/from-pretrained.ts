@@ -20,7 +20,7 @@ import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights
 import type { LoraConfig } from './architectures/lora-targets.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
-import { trainsEndToken } from './end-token-row.ts';
+import { needsTraining } from './end-token-row.ts';
 import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
 import { packedFile, padTokenIdOf } from './head-files.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
@@ -224,25 +224,35 @@ interface RowTrainer {
 /** Has the models for which a new adapter can train single rows. It is no part of the public `PretrainedModel`. */
 const rowTrainers = new WeakMap<PretrainedModel, RowTrainer>();
 
-/**
- * If a new adapter could not learn to end its answers, returns a `build` that also trains the rows of the chat
- * template's markers, as `addedTokens` would. Otherwise `markers` is empty. See end-token-row.ts.
- * @throws ProgramError or DataUnavailableError
- */
-export async function withTrainedMarkers(
-  model: PretrainedModel,
-  { lora, hasChats }: { lora: LoraConfig | undefined; hasChats: boolean },
-): Promise<ModelBuilder & { markers: string[] }> {
-  const unchanged = { build: model.build, markers: [] };
+/** Returns the chat template's end token, if a new adapter would leave its row frozen. */
+function frozenMarkersOf(model: PretrainedModel, lora: LoraConfig | undefined) {
   const trainer = rowTrainers.get(model);
   const freezesHead = lora !== undefined && ![lora.targetModules, lora.modulesToSave].flat().includes('lm_head');
-  if (trainer === undefined || !freezesHead) return unchanged;
-  const token = findEndToken(model.tokenizer);
-  if (token === undefined || trainer.trainedIds.includes(token.id)) return unchanged;
-  const { name, commit } = trainer.source;
-  const addedIds = [...sourceOf(model.tokenizer)!.added.keys()];
-  if (!(await trainsEndToken({ model: { name, commit }, endId: token.id, addedIds, hasChats }))) return unchanged;
-  return { build: trainer.withRows([...token.markers.keys()]), markers: [...token.markers.values()] };
+  const token = trainer && freezesHead ? findEndToken(model.tokenizer) : undefined;
+  return token && !trainer!.trainedIds.includes(token.id) ? { ...trainer!, ...token } : undefined;
+}
+
+/**
+ * If a new adapter could not learn to end its answers, returns the ids of the chat template's markers. Otherwise the
+ * result is empty. See end-token-row.ts.
+ * @throws ProgramError or DataUnavailableError
+ */
+export async function untrainedMarkers(model: PretrainedModel, lora: LoraConfig | undefined): Promise<number[]> {
+  const frozen = frozenMarkersOf(model, lora);
+  const isUntrained =
+    frozen && (await needsTraining(frozen.source, frozen.id, [...sourceOf(model.tokenizer)!.added.keys()]));
+  return isUntrained ? [...frozen.markers.keys()] : [];
+}
+
+/** Returns a `build` that also trains the rows of the markers, as `addedTokens` would, if `tokenIds` has the end token. */
+export function withTrainedMarkers(
+  model: PretrainedModel,
+  lora: LoraConfig | undefined,
+  tokenIds: readonly number[] = [],
+): ModelBuilder & { markers: string[] } {
+  const frozen = frozenMarkersOf(model, lora);
+  if (frozen === undefined || !tokenIds.includes(frozen.id)) return { build: model.build, markers: [] };
+  return { build: frozen.withRows([...frozen.markers.keys()]), markers: [...frozen.markers.values()] };
 }
 
 /** Settings that describe a classifier's task. With a stale `problem_type`, a pipeline would not apply softmax. */

@@ -6,7 +6,7 @@ import { safetensorsHeader } from '../../checkpoint/format.ts';
 import { ChatTemplate } from '../../data/chat/chat-template.ts';
 import { readTokens } from '../../data/corpus/corpus.ts';
 import { labelBit } from '../../data/corpus/encode.ts';
-import { openCorpus } from '../../data/corpus/text-dataset.ts';
+import { corpusAt } from '../../data/testing/corpus.ts';
 import { fromPretrained } from './from-pretrained.ts';
 
 interface Case {
@@ -60,7 +60,7 @@ describe("a pretrained model's tokenizer", function () {
     const each = reference.cases[0]!;
     const row = { text: reference.texts[2], unused: 'a'.repeat(300_000) };
     writeFileSync(join(root, 'large.jsonl'), JSON.stringify(row));
-    const { corpus } = await openCorpus(join(root, 'large.jsonl'), { tokenizer: await open(each) });
+    const { corpus } = await corpusAt(join(root, 'large.jsonl'), { tokenizer: await open(each) });
     assert.equal(typeof corpus.tokens, 'string');
     const ids = Array.from(readTokens(corpus, 0, each.ids[2]!.length), (token) => token % labelBit);
     assert.deepEqual(ids, each.ids[2]);

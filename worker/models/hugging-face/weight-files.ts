@@ -119,7 +119,7 @@ const failureSchema = z.object({
 });
 
 /** Runs on rank 0, and returns JSON. An error is returned as the answer, so that every rank can report it. */
-export async function answerAboutWeights(compute: () => Promise<unknown>): Promise<string> {
+async function answerAboutWeights(compute: () => Promise<unknown>): Promise<string> {
   try {
     return JSON.stringify(await compute());
   } catch (error) {
@@ -130,7 +130,7 @@ export async function answerAboutWeights(compute: () => Promise<unknown>): Promi
 }
 
 /** Parses the result of {@link answerAboutWeights}. Throws rank 0's error as ProgramError or DataUnavailableError. */
-export function parseAnswer<T>(text: string, schema: z.ZodType<T>): T {
+function parseAnswer<T>(text: string, schema: z.ZodType<T>): T {
   const answer: unknown = JSON.parse(text);
   const { data: failure } = failureSchema.safeParse(answer);
   if (failure === undefined) return schema.parse(answer);

@@ -52,17 +52,15 @@ export async function identify(
   return {
     aspects: {
       ...Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
-      // The version of the defaults for data. The checkpoints of Hayate 0.7 lack it.
+      // After a rollback, release 0.8.0 would take a checkpoint without this for one of 0.7.0.
       defaults: '2',
-      ...(data?.text?.cutsAtUsualLength && { longRows: 'cut' }),
     },
     // Only the summary of a text dataset has a sample.
     ...(data?.summaries.some(({ sample }) => sample !== undefined) && { encodingVersion }),
+    ...(data?.plan && { dataPlan: data.plan }),
     builtin: spec.program.builtin ?? '',
     program: [],
-    parameters: Object.fromEntries(
-      Object.entries(spec.parameters).map(([name, value]) => [name.slice(0, 256), digestOf(canonical(value))]),
-    ),
+    parameters: digestsOf(spec.parameters),
     schedule: {
       globalBatchSize: spec.globalBatchSize,
       batchSize: request.batchSize,
@@ -73,6 +71,11 @@ export async function identify(
     },
   };
 }
+
+export const digestsOf = (parameters: Readonly<Record<string, unknown>>): JobIdentity['parameters'] =>
+  Object.fromEntries(
+    Object.entries(parameters).map(([name, value]) => [name.slice(0, 256), digestOf(canonical(value))]),
+  );
 
 function decayStartOf(rate: LearningRate): { decayStart?: number; warmupRatio?: number } {
   const endsWithJob = typeof rate === 'object' && typeof rate.decay === 'string' && rate.totalSteps === undefined;

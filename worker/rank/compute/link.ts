@@ -31,11 +31,9 @@ export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }
 /** A message that the compute thread sends only during training. */
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
-/**
- * Handlers for the compute thread's messages. The `Questions` methods fetch data that rank 0 shares, such as a
- * tokenized dataset. If a method is omitted, the compute thread produces that data itself.
- */
-export interface ComputeHandlers extends Partial<Questions> {
+export interface ComputeHandlers {
+  /** Fetches what rank 0 shares, such as a tokenized dataset. Without an answer, the compute thread makes it itself. */
+  answers?: Promise<Questions>;
   /** A cache of compiled executables. If omitted, the compute thread compiles every executable. */
   executables?: ExecutableStore;
   onNotice: (notice: Notice) => void;
@@ -66,7 +64,7 @@ export class ComputeLink {
 
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
-    this.#thread = answeringQuestions(handlers, () => new Worker(entry, { name: 'compute' }));
+    this.#thread = answeringQuestions(handlers.answers ?? {}, () => new Worker(entry, { name: 'compute' }));
     this.#thread.on('message', (message: FromCompute) => this.#onMessage(unpackMessage(message)));
     this.#thread.on('error', (error) => this.#crashed(error));
     this.#thread.on('exit', (code) => this.#exited(code));

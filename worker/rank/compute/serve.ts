@@ -263,7 +263,6 @@ class Compute {
       ...(dataMessages.length > 0 && { data: dataMessages }),
       identity: await identify(config, compiled, fingerprint),
       ...(split && { split }),
-      newDefaults: fingerprint?.newDefaults ?? [],
       hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),

@@ -23,14 +23,7 @@ export class EarlyBuild {
     const store = attached.then((rank0) => rank0.executables);
     this.compute = new ComputeLink(new URL('../compute/thread.ts', import.meta.url), {
       executables: withMemoryCache(executables, store),
-      pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
-      describeFolder: async (name) => await (await attached).describeFolder(name),
-      listWeights: async (request) => await (await attached).listWeights(request),
-      trainsEndToken: async (request) => await (await attached).trainsEndToken(request),
-      resumedDefaults: async () => await (await attached).resumedDefaults(),
-      awaitTokens: async (id) => await (await attached).awaitTokens(id),
-      fetchTokens: async (id, folder) => await (await attached).fetchTokens(id, folder),
-      offerTokens: async (id, folder) => await (await attached).offerTokens(id, folder),
+      answers: attached,
       onNotice: (notice) => void attached.then(({ onNotice }) => onNotice(notice)),
       onFailure: (error) => void attached.then(({ onFailure }) => onFailure(error)),
     });

@@ -1,14 +1,15 @@
+import { keptPlan } from '../../checkpoint/saved-plan.ts';
 import type { ExecutableStore } from '../../engine/engine.ts';
 import type { Rank0Questions } from '../../io/rank0.ts';
 import type { Question } from '../../membership/channel.ts';
 import type { Answer } from '../../membership/coordinator.ts';
 import type { Member } from '../../membership/member.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
-import { answerEndToken } from '../../models/hugging-face/end-token-row.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
 import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
-import { openPinnedRevisions, savedDefaults, savedTokenRows } from '../state/restore.ts';
+import { digestsOf } from '../compute/identify.ts';
+import { openPinnedRevisions, resumedLayout } from '../state/restore.ts';
 import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 import type { JobTokens } from './tokens.ts';
@@ -23,17 +24,20 @@ export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
   const describe = async (name: string) => JSON.stringify(await describeFolder(name, earlierModelRequest(attempt)));
-  const trainsEndToken = async (request: string) =>
-    await answerEndToken(request, await failure.race(savedTokenRows(attempt)));
-  const resumedDefaults = answeredOnce(async () => JSON.stringify(await failure.race(savedDefaults(attempt))));
+  const dataPlan = Promise.withResolvers<string>();
+  const beginDataPlan = async () => {
+    const settings = { parameters: digestsOf(config.training.parameters), schedule: config.training };
+    return JSON.stringify({ kept: keptPlan((await failure.race(resumedLayout(attempt))) ?? {}, settings) });
+  };
   const [address] = config.replacement?.survivors ?? [];
   const survivor = address === undefined ? undefined : new RecoveryPeer(address, retained.credentials);
   return {
     pinRevision: (revision, proposed) => failure.race(pinRevision(revision, proposed)),
     describeFolder: answeredOnce(describe),
     listWeights: answeredOnce(answerListWeights),
-    trainsEndToken: answeredOnce(trainsEndToken),
-    resumedDefaults: () => resumedDefaults(''),
+    dataPlan: () => failure.race(dataPlan.promise),
+    beginDataPlan,
+    offerDataPlan: async (plan) => void dataPlan.resolve(plan),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
   };
 }
@@ -58,10 +62,8 @@ export function answersOf(
         return text(await rank0.describeFolder(value));
       case 'weights':
         return text(await rank0.listWeights(value));
-      case 'endToken':
-        return text(await rank0.trainsEndToken(value));
-      case 'resumedDefaults':
-        return text(await rank0.resumedDefaults());
+      case 'dataPlan':
+        return text(await rank0.dataPlan());
       case 'tokens':
         return (await tokens.read(value)) ?? [];
     }
@@ -83,12 +85,14 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
  */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   const ask = async (question: Question) => new TextDecoder().decode(await failure.race(member.ask(question)));
+  const dataPlan = () => ask({ $case: 'dataPlan', value: true });
   return {
     pinRevision: async (name, commit) => (await ask({ $case: 'revision', value: { name, commit } })) || undefined,
     describeFolder: (value) => ask({ $case: 'folder', value }),
     listWeights: (value) => ask({ $case: 'weights', value }),
-    trainsEndToken: (value) => ask({ $case: 'endToken', value }),
-    resumedDefaults: () => ask({ $case: 'resumedDefaults', value: true }),
+    dataPlan,
+    beginDataPlan: async () => `{ "decided": ${await dataPlan()} }`,
+    offerDataPlan: async () => undefined,
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }

@@ -27,7 +27,7 @@ export async function reviewEarlierWork(
   // This warning is only advice, so a job must not fail because the files of another job are unreadable.
   const unfinished = isFirstStart ? await unfinishedJob(context, restored).catch(() => []) : [];
   const kept = bestReset === undefined ? [] : [await keepEarlierBest(context, restored, bestReset)];
-  return [...unfinished, ...kept, ...validationOverlap(built, restored), ...changedDefaults(built, restored)];
+  return [...unfinished, ...kept, ...validationOverlap(built, restored)];
 }
 
 /**
@@ -65,12 +65,6 @@ async function keepEarlierBest(context: Context, { otherJob }: Restored, change:
     kept && `. The earlier best model, of step ${kept.step}, stays in ${kept.file}, which hayate export reads`;
   const message = `${change}, so the search for the best model and early stopping start again${where ?? ''}`;
   return { reason: 'BestModelReset', message };
-}
-
-function changedDefaults({ newDefaults = [] }: BuildSummary, { identity, state }: Restored): Warning[] {
-  if (identity === undefined || identity.aspects['defaults'] || newDefaults.length === 0) return [];
-  const message = `the checkpoint of step ${state.step} is from Hayate 0.7, whose defaults differ; now ${newDefaults.join('; ')}`;
-  return [{ reason: 'DefaultsChanged', message }];
 }
 
 function validationOverlap({ split, model }: BuildSummary, { history }: Restored): Warning[] {

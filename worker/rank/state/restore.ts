@@ -11,7 +11,6 @@ import { awaitedUid, earlierJob, isNamedBy, isUid, readJob } from '../../checkpo
 import { locateJobs } from '../../checkpoint/locate.ts';
 import { findCheckpoints } from '../../checkpoint/read.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
-import { defaultsOfCheckpoint, type ResumedDefaults } from '../../checkpoint/resumed-defaults.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
 import { formatEpochs } from '../../format.ts';
@@ -101,27 +100,13 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
 }
 
 /** The header of the checkpoint from which the job will resume, if there is one. Throws StorageError. */
-async function resumedLayout(context: Context) {
+export async function resumedLayout(context: Context) {
   const latestLayoutOf = async (job: { directory: string; uid: string } | undefined) => {
     const found = job ? await findCheckpoints({ directory: job.directory, jobUid: job.uid }, jobStorage(context)) : [];
     return found.toSorted((a, b) => b.step - a.step).find(({ layout }) => layout !== undefined)?.layout;
   };
   const own = { directory: checkpointDirectory(context), uid: context.config.job.uid };
   return (await latestLayoutOf(own)) ?? (await latestLayoutOf(await findResumedJob(context)));
-}
-
-/**
- * The tokens whose single rows are trained in the checkpoint from which the job will resume. Undefined if the job has
- * no checkpoint to resume from. Throws StorageError.
- */
-export async function savedTokenRows(context: Context): Promise<number[] | undefined> {
-  const layout = await resumedLayout(context);
-  return layout?.model?.pretrained?.weights.flatMap(({ tokenIds = [] }) => tokenIds);
-}
-
-/** The defaults that the job takes over from its checkpoint. Throws StorageError. */
-export async function savedDefaults(context: Context): Promise<ResumedDefaults> {
-  return defaultsOfCheckpoint((await resumedLayout(context)) ?? {});
 }
 
 export interface Resumed {

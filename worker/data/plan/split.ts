@@ -1,7 +1,45 @@
-import { sortedHashes, splitHashBits } from '../content-split.ts';
-import type { RowHashes } from './corpus-index.ts';
+import { type ContentSplit, planSplit, sortedHashes, splitHashBits } from '../content-split.ts';
+import type { RowIndex } from '../corpus/corpus-index.ts';
+import { isClass, type LabelTable } from '../labels/label-table.ts';
 
-type Source = Omit<RowHashes, 'rowHashes'>;
+export type Split = 'training' | 'validation';
+
+/**
+ * - `byRow`: each row is held out by its own hash.
+ * - `byGroup`: related rows share a split, as {@link groupedHashes} says, and each class keeps a row for training.
+ */
+export const splitRules = ['byRow', 'byGroup'] as const;
+export type SplitRule = (typeof splitRules)[number];
+
+/** The rows of `data`, divided into training and validation. Threads can share it. */
+export interface Division extends ContentSplit {
+  /** For each source, the hashes that have decided. */
+  hashes: Float64Array[];
+  /** The result of `sortedHashes` for all sources. */
+  sorted: Float64Array;
+}
+
+/**
+ * @param size the expected fraction of validation rows, their number, or 0 for none
+ * @throws ProgramError if there are too few distinct rows
+ */
+export function divide(tables: readonly LabelTable[], size: number, rule: SplitRule, noun: 'row' | 'image'): Division {
+  const hashes = tables.map(({ splitHashes }) => splitHashes);
+  const sorted = sortedHashes(hashes);
+  const highest = new Map<string, number>();
+  // Only a class needs a row in the training split. Lists of labels and scores may all differ.
+  const keepsClasses = rule === 'byGroup' && tables.every(({ labels }) => labels.every(isClass));
+  for (const { labels, labelIds, splitHashes } of keepsClasses ? tables : []) {
+    for (const [row, id] of labelIds.entries())
+      if (splitHashes[row]! > (highest.get(labels[id]!) ?? -1)) highest.set(labels[id]!, splitHashes[row]!);
+  }
+  return { ...planSplit(sorted, size, noun, [...highest.values()]), hashes, sorted };
+}
+
+export const splitOf = ({ lowestTrainedHash, keptHashes }: ContentSplit, hash: number): Split =>
+  hash < lowestTrainedHash && !keptHashes?.has(hash) ? 'validation' : 'training';
+
+type Source = Pick<RowIndex, 'splitHashes' | 'systemHashes' | 'promptHashes'>;
 
 /**
  * Returns the hashes by which the rows of each source are split. A row has its own split hash, with two exceptions:

@@ -1,13 +1,22 @@
-import { anyScore, isClass, isList, isNumber, itemsOf } from '../data/corpus/classified-rows.ts';
-import type { Targets } from '../data/corpus/scored-samples.ts';
-import { describeClasses } from '../data/dataset-info.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { describeClasses } from '../dataset-info.ts';
 import { type LabelRequest, mapLabels } from './class-labels.ts';
 import type { Problem } from './label-readings.ts';
+import { anyScore, isClass, isList, isNumber, itemsOf } from './label-table.ts';
 
 /* Turns the labels of one data source into the targets of the model, by the reading of the training data. */
 
-export interface SourceTargets extends Omit<Targets, 'warning'> {
+/** What a classifier should output for the rows of a source. */
+export interface Targets {
+  /** The number of values of a target. */
+  size: number;
+  /** Class indices are integers, and all other targets are floats. */
+  array: typeof Int32Array | typeof Float32Array;
+  /** Whether the rows with this index in the source's labels are dropped, because they have no class. */
+  isUnlabelled: (label: number) => boolean;
+  of: (label: number, score: number) => ArrayLike<number>;
+  /** Describes the selected rows for the summary. `sizes` has the number of rows with each of the source's labels. */
+  describe: (sizes: Uint32Array, scores: Float32Array) => string;
   /** What had to be assumed. The job warns of each entry. */
   doubts: string[];
   /** Converts the number of rows with each label to the number of rows of each class. Undefined without classes. */
@@ -17,7 +26,7 @@ export interface SourceTargets extends Omit<Targets, 'warning'> {
 type Request = LabelRequest & Problem & { scores: Float32Array };
 
 /** @throws ProgramError if a label does not fit the reading */
-export function targetsOf(request: Request): SourceTargets {
+export function targetsOf(request: Request): Targets {
   switch (request.reading) {
     case 'class':
       return classTargets(request);
@@ -57,7 +66,7 @@ function withClasses({ classes }: Request, classesOf: readonly (readonly number[
   return { classSizes, describe: (labelSizes: Uint32Array) => note + describeClasses(classes, classSizes(labelSizes)) };
 }
 
-function classTargets(request: Request): SourceTargets {
+function classTargets(request: Request): Targets {
   requireLabels(request, isClass, 'a class like the training data', 'correct it, or set problemType');
   const { classOf, doubts } = mapLabels(request);
   const isUnlabelled = (label: number) => classOf[label]! < 0;
@@ -70,7 +79,7 @@ function classTargets(request: Request): SourceTargets {
 
 const severalLabels = 'several labels per row, of ';
 
-function setTargets(request: Request): SourceTargets {
+function setTargets(request: Request): Targets {
   const { classes, source } = request;
   requireLabels(request, (label) => label !== anyScore, 'a list of classes');
   const lists = source.labels.map(itemsOf);
@@ -94,7 +103,7 @@ function setTargets(request: Request): SourceTargets {
 const isProbability = (value: number) => value >= 0 && value <= 1;
 const rounded = (value: number) => Number(value.toPrecision(4));
 
-function scoreTargets(request: Request): SourceTargets {
+function scoreTargets(request: Request): Targets {
   const isRegression = request.problemType === 'regression';
   requireLabels(
     request,
@@ -121,7 +130,7 @@ const flags = new Map([
 const numbersOf = (label: string) =>
   itemsOf(label).map((item) => flags.get(item.toLowerCase()) ?? (isNumber(item) ? Number(item) : Number.NaN));
 
-function vectorTargets(request: Request): SourceTargets {
+function vectorTargets(request: Request): Targets {
   const { classes, source, areClassesGiven } = request;
   const size = classes.length;
   const isRegression = request.problemType === 'regression';

@@ -1,8 +1,6 @@
-import { isNumber } from '../data/corpus/classified-rows.ts';
-import type { Corpus } from '../data/corpus/corpus.ts';
-import { classNamed, normalizedLabel } from '../data/labels/class-names.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
-import type { Labels } from './text.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { classNamed, normalizedLabel } from './class-names.ts';
+import { isNumber, type Labels, type LabelTable } from './label-table.ts';
 
 /** The label of unlabelled rows in GLUE, SNLI and IMDB. In other datasets, -1 can be a real class. */
 export const noLabel = '-1';
@@ -17,7 +15,7 @@ export interface LabelRequest {
   /** Whether `classes` is the user's parameter, as opposed to a list that was derived from the data. */
   areClassesGiven: boolean;
   /** The data source whose labels are mapped. */
-  source: Pick<Corpus, 'labels' | 'classLists'>;
+  source: Pick<LabelTable, 'labels' | 'classLists'>;
   /** The labels of all sources, as they are written in the files. */
   written: Omit<Labels, 'rows'>;
   /** The name of the source in messages, such as `training data`. */

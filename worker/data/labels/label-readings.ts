@@ -1,6 +1,6 @@
-import { anyScore, isClass, isList, isNumber, itemsOf, tokenLabelsError } from '../data/corpus/classified-rows.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
-import type { ProblemType } from '../program/pretrained.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import type { ProblemType } from '../../program/pretrained.ts';
+import { anyScore, isClass, isList, isNumber, itemsOf, tokenLabelsError } from './label-table.ts';
 
 /* Decides from all labels of the training data what a classifier of texts is asked to do. */
 
@@ -22,8 +22,8 @@ export const listFormats = ['indices', 'multi-hot'] as const;
 export interface ReadingRequest {
   /** The number of rows with each label. */
   rows: ReadonlyMap<string, number>;
-  /** Names the label column in messages. */
-  column: string;
+  /** Names the labels in messages. */
+  where: string;
   problemType: ProblemType | undefined;
   listFormat: (typeof listFormats)[number] | undefined;
   /** Whether the user or a Parquet file has named the classes. */
@@ -46,8 +46,8 @@ export function readLabels(request: ReadingRequest): Problem {
   return readValues(request, labels);
 }
 
-const refusal = ({ column }: ReadingRequest, problem: string, advice: string) =>
-  new ProgramError('badData', `column ${column} ${problem}; ${advice}`);
+const refusal = ({ where }: ReadingRequest, problem: string, advice: string) =>
+  new ProgramError('badData', `${where} ${problem}; ${advice}`);
 
 function readValues(request: ReadingRequest, labels: readonly string[]): Problem {
   const { problemType, hasNames, baseOutput } = request;
@@ -132,7 +132,7 @@ function readLists(request: ReadingRequest, labels: readonly string[]): Problem 
   const countRows = (selected: readonly string[]) => selected.reduce((sum, label) => sum + rows.get(label)!, 0);
   const repeating = countRows(labels.filter((_, at) => repeats(lists[at]!)));
   if (repeating <= maxRepeatingShare * countRows(labels)) return { problemType: multiLabel, reading: 'set' };
-  if (!haveOneLength || !lists.every((items) => items.every(isNumber))) throw tokenLabelsError(request.column);
+  if (!haveOneLength || !lists.every((items) => items.every(isNumber))) throw tokenLabelsError(request.where);
   const advice = 'for several scores, set problemType: regression; for the numbers of classes, set listFormat: indices';
   throw refusal(request, `has lists of one length that repeat numbers, such as ${textOf(lists.find(repeats))}`, advice);
 }

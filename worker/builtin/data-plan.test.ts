@@ -1,0 +1,204 @@
+import assert from 'node:assert/strict';
+import { cpSync } from 'node:fs';
+import { setEnvironmentData } from 'node:worker_threads';
+import type { Layout } from '../checkpoint/format.ts';
+import { keptPlan } from '../checkpoint/saved-plan.ts';
+import { type DataPlan, dataPlanSchema, describePlan, type PlannedData } from '../data/plan/data-plan.ts';
+import { usualLengths } from '../data/plan/sample-shape.ts';
+import { createScope, withScope } from '../data/scope.ts';
+import { DataServer } from '../data/testing/data-server.ts';
+import { tf } from '../engine/tf.ts';
+import { answerOwnQuestions } from '../io/rank0.ts';
+import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
+import type { IndexedDataset } from '../program/define.ts';
+import { loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { digestsOf } from '../rank/compute/identify.ts';
+
+type Builtin = 'causal-lm' | 'dpo' | 'reward-model' | 'text-classification';
+type Saved = Pick<Layout, 'identity' | 'model'>;
+
+/** The test model has a token for each letter. */
+const wordOf = (number: number) => String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'[Number(digit)]!);
+const times = <T>(length: number, of: (at: number) => T) => Array.from({ length }, (_, at) => of(at));
+const rowOf: Record<Builtin, (text: string, at: number) => object> = {
+  'causal-lm': (prompt) => ({ prompt, completion: 'y' }),
+  dpo: (prompt) => ({ prompt, chosen: 'y', rejected: 'z' }),
+  'reward-model': (prompt) => ({ prompt, chosen: 'y', rejected: 'z' }),
+  'text-classification': (text, at) => ({ text, label: 'ab'[at % 2] }),
+};
+
+describe('the data plan', () => {
+  let server: DataServer;
+  before(() => tf.ready());
+  beforeEach(async () => {
+    server = await DataServer.start();
+    cpSync(fixture('llama3'), server.path('model'), { recursive: true });
+    const template =
+      "{% for m in messages %}{{ raise_exception('no') if m.role == 'system' }}{{ m.content }}.{% endfor %}";
+    server.write('model/chat_template.jinja', template);
+    server.write('model/generation_config.json', '{"eos_token_id": [0, 28]}');
+  });
+  afterEach(() => {
+    setEnvironmentData('hayate:rank0', undefined);
+    return server.close();
+  });
+
+  /** Opens a job's data as its rank 0 does. `saved` is the header of the checkpoint that the job resumes. */
+  async function open(
+    builtin: Builtin,
+    rows: object[],
+    { saved = {}, epochs = 1, ...more }: { saved?: Saved; epochs?: number; [name: string]: unknown } = {},
+  ) {
+    const data = server.write('rows.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
+    const given = { model: server.path('model'), config: { max_position_embeddings: 8192 }, data, ...more };
+    const settings = { parameters: digestsOf(given), schedule: { epochs, globalBatchSize: 2 } };
+    answerOwnQuestions({ beginDataPlan: async () => JSON.stringify({ kept: keptPlan(saved, settings) }) });
+    const program = await loadBuiltin(builtin);
+    const parameters = parseParameters(program, given);
+    const scope = { ...createScope(Infinity), length: settings.schedule };
+    const read = async (dataOf: (context: never) => unknown) => {
+      const dataset = (await withScope(scope, () => dataOf({ parameters } as never))) as IndexedDataset & {
+        planned: PlannedData;
+      };
+      return {
+        ...dataset,
+        samples: await Array.fromAsync(times(dataset.numSamples, Number), (at) => dataset.getItem(at, Math.random)),
+      };
+    };
+    const { planned, samples } = await read(program.data);
+    const validation = await read(program.validation!.data);
+    const dataPlan = dataPlanSchema.parse(JSON.parse(JSON.stringify(planned.plan)));
+    const checkpoint = { identity: { ...settings, aspects: { defaults: '2' }, dataPlan } } as unknown as Saved;
+    return { plan: dataPlan, samples: [samples, validation.samples], checkpoint, program, parameters };
+  }
+
+  for (const builtin of Object.keys(rowOf) as Builtin[]) {
+    const rows = times(60, (at) => rowOf[builtin](wordOf(at).repeat(1 + (at % 9)), at));
+
+    it(`of ${builtin} stays as it was after a default has changed`, async () => {
+      const first = await open(builtin, rows);
+      const usual = { ...usualLengths };
+      try {
+        usualLengths.rows = 8;
+        const { plan, samples } = await open(builtin, rows, { saved: first.checkpoint });
+        assert.deepEqual([plan, samples], [first.plan, first.samples]);
+        assert.notDeepEqual((await open(builtin, rows)).plan, first.plan);
+      } finally {
+        Object.assign(usualLengths, usual);
+      }
+    });
+
+    it(`of ${builtin} gets a longer sequenceLength only if a new row needs it, and the model has that length`, async () => {
+      const { checkpoint: saved, plan: before } = await open(builtin, rows);
+      assert.equal(
+        (await open(builtin, rows.slice(0, 2).concat(rows.slice(9, 11), rows.slice(18, 20)), { saved })).plan
+          .sequenceLength,
+        before.sequenceLength,
+      );
+      const { plan, program, parameters } = await open(builtin, [...rows, rowOf[builtin]('k'.repeat(100), 0)], {
+        saved,
+      });
+      assert.ok(before.sequenceLength! < 100 && plan.sequenceLength! >= 100, JSON.stringify([before, plan]));
+      const model = await program.model(tf, parameters);
+      assert.equal(model.inputs[0]!.shape[1], plan.sequenceLength);
+    });
+  }
+
+  const completions = times(400, (at) => rowOf['causal-lm'](wordOf(at) + 'k'.repeat(at === 0 ? 60 : 0), at));
+
+  it('follows the settings that the user has changed', async () => {
+    const { checkpoint: saved, plan } = await open('causal-lm', completions);
+    assert.equal(
+      describePlan(plan),
+      `data plan: prompt-completion; sequenceLength 72; longer rows are left out; at most ${plan.trainingDocuments} sequences in a sample; held out by the hash of the content`,
+    );
+    for (const changed of [{ epochs: 20 }, { sequenceLength: 16 }, { packing: false }]) {
+      const { plan: resumed } = await open('causal-lm', completions, { saved, ...changed });
+      assert.notDeepEqual(resumed, plan);
+      assert.deepEqual(resumed, (await open('causal-lm', completions, changed)).plan);
+    }
+  });
+
+  it('keeps the format of a source whose rows allow two', async () => {
+    const texts = times(30, (at) => ({ text: wordOf(at) }));
+    const first = await open('causal-lm', texts);
+    const both = texts.map((row) => ({ ...row, prompt: 'q', completion: 'b' }));
+    assert.deepEqual((await open('causal-lm', both, { saved: first.checkpoint })).samples, first.samples);
+    const onlyCompletions = await open('causal-lm', completions, { saved: first.checkpoint });
+    assert.deepEqual(onlyCompletions.plan.layouts![0]!.formats, ['prompt-completion']);
+  });
+
+  it('refuses data with two meanings only when it is first made', async () => {
+    const { checkpoint: saved } = await open('causal-lm', completions);
+    const flagged = completions.map((row, at) => ({ ...row, label: at % 2 }));
+    await assert.rejects(open('causal-lm', flagged), /may mark the rows to train/);
+    assert.deepEqual((await open('causal-lm', flagged, { saved })).plan.layouts, saved.identity!.dataPlan!.layouts);
+  });
+
+  it('keeps the classes if one has lost its rows, and has a new class so that the job is refused as LabelsChanged', async () => {
+    const labelled = (labels: string) => times(60, (at) => ({ text: wordOf(at), label: labels[at % labels.length] }));
+    const { checkpoint: saved } = await open('text-classification', labelled('abc'));
+    const outputsWith = async (labels: string) =>
+      (await open('text-classification', labelled(labels), { saved })).plan.task!.outputs;
+    assert.deepEqual(await outputsWith('ac'), ['a', 'b', 'c']);
+    assert.deepEqual(await outputsWith('abcd'), ['a', 'b', 'c', 'd']);
+  });
+
+  it('of rank 0 decides on another rank, and on a thread that reads no data', async () => {
+    const { plan, program, parameters } = await open('causal-lm', completions);
+    const decided: DataPlan = { ...plan, sequenceLength: 80 };
+    answerOwnQuestions({
+      beginDataPlan: async () => JSON.stringify({ decided }),
+      dataPlan: async () => JSON.stringify(decided),
+    });
+    const dataset = (await program.data({ parameters: { ...(parameters as object) } } as never)) as IndexedDataset;
+    assert.equal(((await dataset.getItem(0, Math.random)).y as Int32Array).length, 80);
+    const model = await program.model(tf, { ...(parameters as object), data: [{ path: '/absent' }] });
+    assert.equal(model.inputs[0]!.shape[1], 80);
+  });
+
+  it('completes the prompts of validation rows, also after a row that the chat template rejects', async () => {
+    const chats = times(60, (at) => ({
+      messages: [
+        { role: 'user', content: wordOf(at) },
+        { role: 'assistant', content: 'y' },
+      ],
+    }));
+    const rejected = { messages: [{ role: 'system', content: 's' }, ...chats[0]!.messages] };
+    const { program, parameters, samples } = await open('causal-lm', [rejected, ...chats], { packing: false });
+    const { prompts, tokenizer } = await program.validation!.completions!(parameters);
+    const validated = samples[1]!.map(({ x }) => tokenizer.decode([...(x as Int32Array)]).split('.')[0]);
+    assert.deepEqual(prompts, validated.slice(0, 3));
+  });
+
+  describe('of a checkpoint of an earlier release', () => {
+    async function resume(builtin: Builtin, rows: object[], aspects: object, classes?: string[]) {
+      const { identity } = (
+        await open(
+          builtin,
+          times(30, (at) => rowOf[builtin](wordOf(at), at)),
+        )
+      ).checkpoint;
+      const model = { topology: {}, metadata: { classes } };
+      const saved = { identity: { ...identity, aspects, dataPlan: undefined }, model } as unknown as Saved;
+      return (await open(builtin, rows, { saved })).plan;
+    }
+
+    it('keeps the length at which 0.7.0 has cut the rows, also from a later checkpoint of that job', async () => {
+      const rows = times(30, (at) => rowOf['causal-lm'](wordOf(at) + 'k'.repeat(at < 2 ? 5000 : 0), at));
+      const cutting = { sequenceLength: 4096, cutsRows: true };
+      assert.partialDeepStrictEqual(await resume('causal-lm', rows, {}), { ...cutting, split: 'byRow' });
+      const later = await resume('causal-lm', rows, { defaults: '2', longRows: 'cut' });
+      assert.partialDeepStrictEqual(later, { ...cutting, split: 'byGroup' });
+      const whole = await resume('causal-lm', rows, { defaults: '2' });
+      assert.partialDeepStrictEqual(whole, { sequenceLength: 5120, cutsRows: false });
+    });
+
+    it('keeps both spellings of a class if the saved model has an output for each', async () => {
+      const classes = ['cafe\u0301', 'caf\u00e9', 'tea'];
+      const rows = times(30, (at) => ({ text: wordOf(at), label: classes[at % 3] }));
+      assert.deepEqual((await resume('text-classification', rows, {}, classes)).task!.outputs, classes);
+    });
+  });
+});

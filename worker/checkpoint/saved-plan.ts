@@ -1,0 +1,41 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { type DataPlan, dataPlanSchema, keptDecisions } from '../data/plan/data-plan.ts';
+import type { Layout } from './format.ts';
+import type { JobIdentity } from './identity.ts';
+
+type Settings = Pick<JobIdentity, 'parameters'> & {
+  schedule: Pick<JobIdentity['schedule'], 'epochs' | 'globalBatchSize'>;
+};
+
+/** Returns the decisions about its data that a job with the settings `now` takes over from a checkpoint. */
+export function keptPlan({ identity, model }: Pick<Layout, 'identity' | 'model'>, now: Settings): DataPlan {
+  if (identity === undefined) return {};
+  const valuesOf = ({ parameters, schedule: { epochs, globalBatchSize } }: Settings): Record<string, unknown> => ({
+    ...parameters,
+    epochs,
+    globalBatchSize,
+  });
+  const before = valuesOf(identity);
+  const after = valuesOf(now);
+  const changed = Object.keys({ ...before, ...after }).filter((name) => before[name] !== after[name]);
+  return keptDecisions(identity.dataPlan ?? planOfEarlierRelease(identity, model), new Set(changed));
+}
+
+/** Releases 0.7.0 and 0.8.0 stored no plan, but their models and identities show what they had decided. */
+function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']): DataPlan {
+  const { config = {}, weights = [] } = model?.pretrained ?? {};
+  const outputs = model?.metadata?.classes;
+  const { layers } = (model?.topology['config'] ?? {}) as { layers?: { config: Record<string, unknown> }[] };
+  const input = layers?.find((layer) => isObject(layer) && 'batch_input_shape' in layer.config);
+  const [, length, ...others] = (input?.config['batch_input_shape'] ?? []) as number[];
+  // Release 0.7.0 cut every long row, split by each row's own hash, and wrote no aspect `defaults`.
+  const isFirstRelease = !aspects['defaults'];
+  return dataPlanSchema.parse({
+    layouts: [],
+    ...(others.length === 0 && { sequenceLength: length }),
+    ...((isFirstRelease || aspects['longRows'] === 'cut') && { cutsRows: true }),
+    ...(outputs && { task: { problemType: config['problem_type'] ?? 'single_label_classification', outputs } }),
+    split: isFirstRelease ? 'byRow' : 'byGroup',
+    trainedTokenIds: [...new Set(weights.flatMap(({ tokenIds = [] }) => tokenIds))],
+  });
+}

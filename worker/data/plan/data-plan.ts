@@ -1,0 +1,86 @@
+import { z } from 'zod';
+import { formatCount, formatInteger } from '../../format.ts';
+import { problemTypes } from '../../program/pretrained.ts';
+import type { ContentSplit } from '../content-split.ts';
+import { textFormats } from '../corpus/documents.ts';
+import type { TrainingText } from '../scope.ts';
+import { splitRules } from './split.ts';
+
+/*
+ * A fine-tuning job decides once what its data means. Rank 0 makes the plan, all ranks get it, and each checkpoint
+ * stores it. A job that resumes keeps these decisions, so a new default needs no code for older checkpoints.
+ */
+
+const formats = z.array(z.enum([...textFormats, 'preference', 'classification']));
+
+/** A missing decision is still to be made, or does not apply to the program. */
+export const dataPlanSchema = z
+  .object({
+    /** A digest of the rows for which the packing was chosen. */
+    rows: z.string(),
+    /** The layouts of the sources of `data`, followed by those of `validationData`. */
+    layouts: z.array(z.object({ formats, hasChats: z.boolean() })),
+    /** The default length is at most this long, unless many rows are longer. */
+    usualLength: z.int(),
+    /** Whether a row that exceeds `sequenceLength` is cut. Otherwise it is left out. */
+    cutsRows: z.boolean(),
+    sequenceLength: z.int(),
+    /** The most rows in a sample that the model is built for. Null if there is no limit, or no packing. */
+    maxDocuments: z.int().nullable(),
+    /** A lower limit for the training samples, if tight packing would leave too few steps. */
+    trainingDocuments: z.int().nullable(),
+    task: z.object({
+      problemType: z.enum(problemTypes),
+      reading: z.enum(['class', 'score', 'set', 'vector']).optional(),
+      outputs: z.array(z.string()),
+    }),
+    split: z.enum(splitRules),
+    /** The tokens whose rows LoRA trains too, because the base model has not learned to end an answer. */
+    trainedTokenIds: z.array(z.int()),
+    /** The validation rows whose prompts are completed as samples. `source` is an index into `layouts`. */
+    promptRows: z.array(z.object({ source: z.int(), fileIndex: z.int(), offset: z.int() })),
+  })
+  .partial();
+export type DataPlan = z.output<typeof dataPlanSchema>;
+
+/** What a built-in program has found out about its data. The program's training dataset carries it. */
+export interface PlannedData {
+  plan: DataPlan;
+  split: ContentSplit;
+  text?: TrainingText;
+}
+
+const ofSources = ['data', 'validationData', 'format', 'chatTemplate'];
+const ofLength = [...ofSources, 'sequenceLength', 'packing', 'config'];
+
+/** For each decision, the settings by whose change the user asks for a new one. */
+const settingsOf: Partial<Record<keyof DataPlan, readonly string[]>> = {
+  layouts: ofSources,
+  usualLength: ['sequenceLength', 'config'],
+  cutsRows: ['sequenceLength'],
+  sequenceLength: ofLength,
+  maxDocuments: ofLength,
+  trainingDocuments: [...ofLength, 'validationSplit', 'epochs', 'globalBatchSize'],
+  task: ['classes', 'problemType', 'listFormat'],
+};
+
+/** Returns the decisions of a saved plan that still hold after the user has changed these settings. */
+export function keptDecisions(saved: DataPlan, changed: ReadonlySet<string>): DataPlan {
+  const holds = (decision: string) => !settingsOf[decision as keyof DataPlan]?.some((name) => changed.has(name));
+  return Object.fromEntries(Object.entries(saved).filter(([decision]) => holds(decision)));
+}
+
+/** Describes a new plan in one line. */
+export function describePlan({ layouts, sequenceLength, task, trainedTokenIds = [], ...plan }: DataPlan): string {
+  const maxRows = plan.trainingDocuments ?? plan.maxDocuments;
+  const parts = [
+    layouts?.map((layout) => layout.formats.join(' and ') + (layout.hasChats ? ' as chats' : '')).join(', '),
+    sequenceLength && `sequenceLength ${formatInteger(sequenceLength)}`,
+    sequenceLength && `longer rows are ${plan.cutsRows ? 'cut' : 'left out'}`,
+    maxRows && `at most ${formatCount(maxRows, 'sequence')} in a sample`,
+    task && `${task.problemType} with ${formatCount(task.outputs.length, 'output')}`,
+    'held out by the hash of the content',
+    trainedTokenIds.length > 0 && `LoRA also trains ${formatCount(trainedTokenIds.length, 'token')}`,
+  ];
+  return `data plan: ${parts.filter(Boolean).join('; ')}`;
+}
