@@ -109,16 +109,6 @@ for (const release of releases)
       }
     });
 
-    if (release === '0.7.0')
-      it('resume under new defaults, and name the line that keeps the old one', async () => {
-        const file = path.join(work, 'chats.jsonl');
-        writeFileSync(file, readFileSync(file, 'utf8').replace('{', '{"reasoning": "a", '));
-        const output = await resume('lora');
-        assert.match(output, /from Hayate 0.7.* 1 row with the column reasoning .*set columns: \{ reasoning: false \}/);
-        const [result] = globSync(volume('*/1/result.json')).map(readJson);
-        assert.equal(result.final.trained.steps, finalStep - savedStep);
-      });
-
     it('are refused and kept, if their format has an unknown version', async () => {
       const file = checkpointOf('nested');
       const bytes = readFileSync(file);

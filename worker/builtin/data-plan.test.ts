@@ -105,6 +105,16 @@ describe('the data plan', () => {
     });
   }
 
+  it('gives an encoder one row in each sample, although a long row leaves room for more in a short job', async () => {
+    const rows = times(100, (at) => ({ text: 'a '.repeat(at === 70 ? 12 : 1) + wordOf(at), label: 'ab'[at % 2] }));
+    cpSync(fixture('bert'), server.path('bert'), { recursive: true });
+    cpSync(server.path('model/tokenizer.json'), server.path('bert/tokenizer.json'));
+    const encoder = { model: server.path('bert'), config: {}, validationSplit: 1 };
+    const { checkpoint: saved } = await open('text-classification', rows.slice(0, 60), encoder);
+    const { samples, plan } = await open('text-classification', rows, { ...encoder, saved, epochs: 2 });
+    assert.deepEqual([samples.flat().length, plan.trainingDocuments], [rows.length, null]);
+  });
+
   const completions = times(400, (at) => rowOf['causal-lm'](wordOf(at) + 'k'.repeat(at === 0 ? 60 : 0), at));
 
   it('follows the settings that the user has changed', async () => {

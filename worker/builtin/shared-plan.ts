@@ -43,7 +43,8 @@ export async function planOf(parameters: object, decide: (kept: DataPlan) => Pro
 }
 
 /** Returns the split for the job's warnings and checkpoints, and adds it to the summary if it was adjusted. */
-export function reportedSplit({ hashes: _, sorted, ...split }: Division, noun: 'row' | 'image'): PlannedData['split'] {
+export function reportedSplit(division: Division, noun: 'row' | 'image'): PlannedData['split'] {
+  const { hashes: _, sorted, ...split } = division;
   const validated = split.validatedHashes.length;
   const sizes = `${formatInteger(sorted.length - validated)} for training, ${formatInteger(validated)} for validation`;
   if (split.warning !== undefined) addSummary(`split of the ${noun}s: ${sizes}`, split.warning);

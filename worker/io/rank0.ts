@@ -23,7 +23,7 @@ export interface Rank0Questions {
   /** Returns JSON: on rank 0 `{ kept }`, the decisions of the checkpoint, and on other ranks `{ decided }`. */
   beginDataPlan: () => Promise<string>;
   /** Gives the plan that rank 0 has made to all who wait for it. */
-  offerDataPlan: (plan: string) => Promise<undefined>;
+  offerDataPlan: (plan: string) => Promise<void>;
 }
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */

@@ -237,7 +237,7 @@ describe('Chats and completions', () => {
   }).timeout(60_000);
 
   /** The sequences of some rows, with their labels in brackets. */
-  async function shown(rows: object[] | URL, options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
+  async function shown(rows: object[] | URL, options: Partial<Parameters<typeof corpusAt>[1]> = {}) {
     const tokenizer = tokenizers['byte_level']!;
     const file =
       rows instanceof URL ? rows : server.write('a.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));

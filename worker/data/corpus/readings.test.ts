@@ -26,7 +26,7 @@ describe('how a row is read', () => {
   after(() => server.close());
 
   /** Returns each sequence, with its trained text in ⟦brackets⟧. */
-  async function read(rows: object[], options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
+  async function read(rows: object[], options: Partial<Parameters<typeof corpusAt>[1]> = {}) {
     const file = server.write('a.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
     const { corpus } = await corpusAt(file, { tokenizer, chatTemplate: withField, ...options });
     return Array.from(corpus.ends, (end, at) => {

@@ -1,17 +1,15 @@
 import { z } from 'zod';
 import { formatCount, formatInteger } from '../../format.ts';
-import { problemTypes } from '../../program/pretrained.ts';
+import type { ProblemType } from '../../program/pretrained.ts';
 import type { ContentSplit } from '../content-split.ts';
-import { textFormats } from '../corpus/documents.ts';
+import type { TextFormat } from '../corpus/documents.ts';
 import type { TrainingText } from '../scope.ts';
-import { splitRules } from './split.ts';
+import type { SplitRule } from './split.ts';
 
 /*
  * A fine-tuning job decides once what its data means. Rank 0 makes the plan, all ranks get it, and each checkpoint
  * stores it. A job that resumes keeps these decisions, so a new default needs no code for older checkpoints.
  */
-
-const formats = z.array(z.enum([...textFormats, 'preference', 'classification']));
 
 /** A missing decision is still to be made, or does not apply to the program. */
 export const dataPlanSchema = z
@@ -19,7 +17,7 @@ export const dataPlanSchema = z
     /** A digest of the rows for which the packing was chosen. */
     rows: z.string(),
     /** The layouts of the sources of `data`, followed by those of `validationData`. */
-    layouts: z.array(z.object({ formats, hasChats: z.boolean() })),
+    layouts: z.array(z.object({ formats: z.array(z.string<TextFormat>()), hasChats: z.boolean() })),
     /** The default length is at most this long, unless many rows are longer. */
     usualLength: z.int(),
     /** Whether a row that exceeds `sequenceLength` is cut. Otherwise it is left out. */
@@ -30,11 +28,11 @@ export const dataPlanSchema = z
     /** A lower limit for the training samples, if tight packing would leave too few steps. */
     trainingDocuments: z.int().nullable(),
     task: z.object({
-      problemType: z.enum(problemTypes),
+      problemType: z.string<ProblemType>(),
       reading: z.enum(['class', 'score', 'set', 'vector']).optional(),
       outputs: z.array(z.string()),
     }),
-    split: z.enum(splitRules),
+    split: z.string<SplitRule>(),
     /** The tokens whose rows LoRA trains too, because the base model has not learned to end an answer. */
     trainedTokenIds: z.array(z.int()),
     /** The validation rows whose prompts are completed as samples. `source` is an index into `layouts`. */

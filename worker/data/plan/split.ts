@@ -8,8 +8,7 @@ export type Split = 'training' | 'validation';
  * - `byRow`: each row is held out by its own hash.
  * - `byGroup`: related rows share a split, as {@link groupedHashes} says, and each class keeps a row for training.
  */
-export const splitRules = ['byRow', 'byGroup'] as const;
-export type SplitRule = (typeof splitRules)[number];
+export type SplitRule = 'byRow' | 'byGroup';
 
 /** The rows of `data`, divided into training and validation. Threads can share it. */
 export interface Division extends ContentSplit {

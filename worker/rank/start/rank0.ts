@@ -37,7 +37,7 @@ export function localRank0(attempt: Attempt): Rank0 {
     listWeights: answeredOnce(answerListWeights),
     dataPlan: () => failure.race(dataPlan.promise),
     beginDataPlan,
-    offerDataPlan: async (plan) => void dataPlan.resolve(plan),
+    offerDataPlan: async (plan) => dataPlan.resolve(plan),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
   };
 }
