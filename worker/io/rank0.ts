@@ -56,7 +56,7 @@ function answeringChannel(answers: Answers): BroadcastChannel {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
     // If the handler fails, send no reply. Its error ends the job's current attempt, so the caller does not hang.
     Promise.resolve(answers)
-      .then((known) => known[question]?.(...parameters))
+      .then(async (known) => await known[question]?.(...parameters))
       .then(
         (answer) => {
           const reply = new BroadcastChannel(replyTo);
