@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { z } from 'zod';
-import { cacheRoot } from '../../install/cache.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
+import { cacheRoot } from '../../install/cache.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs, touch } from '../../io/create-once.ts';
 
 const unusedEntryMs = 30 * 24 * 3_600_000;
