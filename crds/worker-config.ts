@@ -14,6 +14,9 @@ export const metricsPortVariable = 'HAYATE_METRICS_PORT';
 /** Environment variable that holds the pod's IP address. NCCL uses the network interface that has this address. */
 export const ncclIpVariable = 'HAYATE_NCCL_IP';
 
+/** Environment variable that holds the name of the pod's node, for error messages. */
+export const nodeVariable = 'HAYATE_NODE';
+
 export const labels = {
   job: 'hayate.dev/job',
   attempt: 'hayate.dev/attempt',

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, truncateSync } from 'node:fs';
+import { appendFileSync, cpSync, mkdirSync, symlinkSync, truncateSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import path from 'node:path';
+import { nodeVariable } from '@hayate/crds/worker-config.ts';
 import { workerReport } from '@hayate/crds/worker-report.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { Stopwatch } from './stopwatch.ts';
@@ -228,6 +229,21 @@ describe('worker processes @e2e', function () {
     });
     const all = await codes(workers, [10, 2]);
     for (const end of all) assert.match(end.termination?.message ?? '', /rank 1 .*: the training settings/);
+  });
+
+  it('exit 2 and name both nodes if one version has different code', async () => {
+    const [root, copy] = [path.resolve(import.meta.dirname, '../..'), path.join(rig.directory, 'other-build')];
+    for (const name of ['package.json', 'crds', 'worker'])
+      cpSync(path.join(root, name), path.join(copy, name), { recursive: true });
+    symlinkSync(path.join(root, 'node_modules'), path.join(copy, 'node_modules'));
+    appendFileSync(path.join(copy, 'worker/step/run.ts'), '// A change.\n');
+    const ports = [0, 1].map(nextHostPorts);
+    const config = { ...rig.config(pair), peers: ports.map(controlAddress) };
+    rig.startOne(config, 0, ports[0]!, { [nodeVariable]: 'node-a' });
+    const inCopy = ['/bin/sh', '-c', 'exec "$1" "$0"', path.join(copy, 'worker/main.ts')];
+    const [end] = await codes([rig.startOne(config, 1, ports[1]!, { [nodeVariable]: 'node-b' }, inCopy)], [2]);
+    const builds = /rank 1 on node node-b runs Hayate (\S+) \(build \w+\), and rank 0 on node node-a runs Hayate \1 /;
+    assert.match(end?.termination?.message ?? '', builds);
   });
 
   it('exit 17 and keep the previous checkpoint if the disk is full', async function () {

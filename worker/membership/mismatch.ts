@@ -1,5 +1,5 @@
 import { rankNames } from '../format.ts';
-import type { PeerInfo } from './generated/control.ts';
+import type { Hello, PeerInfo } from './generated/control.ts';
 
 export interface Mismatch {
   /** The first rank that differs from rank 0. */
@@ -29,6 +29,18 @@ export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined
   const plans = all.map(({ planHash = '' }) => planHash.slice(0, 8));
   const planAdvice = 'run the same program and data in all pods, and set memory.budget if their GPUs differ in memory';
   return difference('have planned different steps', plans, planAdvice);
+}
+
+type Origin = Pick<Hello, 'build' | 'node'>;
+
+/** Explains why rank 0 rejects a member that runs other code. */
+export function describeBuilds(member: Origin & Pick<Hello, 'rank'>, rank0: Origin): string {
+  const describe = (rank: number, { build = '0.8 or earlier', node }: Origin) => {
+    const place = node === undefined ? '' : ` on node ${node}`;
+    return `rank ${rank}${place} runs Hayate ${build}`;
+  };
+  const advice = 'a node keeps the image that it has pulled for a tag, so give changed code a new version or tag';
+  return `the workers run different code: ${describe(member.rank, member)}, and ${describe(0, rank0)}; ${advice}`;
 }
 
 function difference(what: string, values: readonly string[], advice: string): Mismatch | undefined {

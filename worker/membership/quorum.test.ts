@@ -83,6 +83,17 @@ const training = () =>
   ]).quorum;
 
 describe('transition', () => {
+  it('rejects a worker that is too old to name its build, and names the build of rank 0', () => {
+    const rank0 = { ...group(4), build: '0.9.0 (build abc)', node: 'node-a' };
+    const [effect] = play(rank0, [hello(1, { protocolVersion: 18 })]).effects;
+    assert.ok(effect?.kind === 'reject');
+    assert.deepEqual([effect.rejection.class, effect.rejection.retry], ['configuration', false]);
+    assert.match(
+      effect.rejection.reason,
+      /rank 1 runs Hayate 0.8 or earlier, and rank 0 on node node-a runs Hayate 0.9/,
+    );
+  });
+
   it('reaches training for any arrival order within a phase, despite duplicates and stale hellos', () => {
     const noise = fc.constantFrom<QuorumEvent>(
       hello(1, { attempt: 2 }),

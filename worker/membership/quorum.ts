@@ -5,7 +5,7 @@ import { rankNames } from '../format.ts';
 import { blame, linkCheckMs, mayBeNetworkFailure } from './blame.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
 import type { Abort, Done, Hello, LinkReport, PeerInfo, RankStartup, Ready, Rejection } from './generated/control.ts';
-import { findPeerMismatch } from './mismatch.ts';
+import { describeBuilds, findPeerMismatch } from './mismatch.ts';
 
 /*
  * The state machine for rendezvous and failure detection in one attempt of a job.
@@ -33,7 +33,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** The version of the control messages. Rank 0 rejects a rank that has another version. */
-export const protocolVersion = 18;
+export const protocolVersion = 19;
 
 /**
  * The time between heartbeats, in both directions. Every heartbeat costs rank 0 CPU time, so larger groups use a longer
@@ -43,8 +43,8 @@ export function heartbeatIntervalMs(worldSize: number, timeoutMs: number): numbe
   return Math.max(200, Math.min(2 * worldSize, 2000, timeoutMs / 5));
 }
 
-/** Settings of an attempt. Timestamps use one monotonic clock. */
-export interface Group {
+/** Settings of an attempt, with the build and the node of rank 0. Timestamps use one monotonic clock. */
+export interface Group extends Pick<Hello, 'build' | 'node'> {
   jobUid: string;
   attempt: number;
   worldSize: number;
@@ -153,6 +153,7 @@ function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefin
   if (hello.attempt > group.attempt) {
     return rejectWith(`rank 0 is still in attempt ${group.attempt}, before attempt ${hello.attempt}`, 'fenced', true);
   }
+  if (hello.build !== group.build) return rejectWith(describeBuilds(hello, group), 'configuration');
   if (hello.protocolVersion !== protocolVersion) {
     const reason = `rank ${hello.rank} speaks version ${hello.protocolVersion} of the control protocol, rank 0 version ${protocolVersion}; run one version of the worker in all pods`;
     return rejectWith(reason, 'configuration');

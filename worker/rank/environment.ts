@@ -2,7 +2,13 @@ import { accessSync, constants, fstatSync } from 'node:fs';
 import { credentialsMount, statusTokenVariable } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
-import { configVariable, metricsPortVariable, ncclIpVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
+import {
+  configVariable,
+  metricsPortVariable,
+  ncclIpVariable,
+  nodeVariable,
+  telemetryPort,
+} from '@hayate/crds/worker-config.ts';
 import type { Address } from '../communication/transport/connector.ts';
 import { defaultCacheDirectory } from '../compile/executable-cache.ts';
 
@@ -17,6 +23,8 @@ export interface Environment {
   podIp: string;
   /** The IP address of NCCL's default interface. `podIp` cannot be used for this: it is a wildcard on Kubernetes. */
   ncclIp: string | undefined;
+  /** The name of the pod's node. Undefined under an operator of 0.8. */
+  node: string | undefined;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
   metricsPort: number;
@@ -51,6 +59,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     process: process === undefined ? undefined : Number(process),
     podIp: podIp ?? wildcardAddress(),
     ncclIp: env[ncclIpVariable] ?? podIp,
+    node: env[nodeVariable],
     hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
     metricsPort: Number(env[metricsPortVariable] ?? telemetryPort),
     hostsFile: env['HAYATE_HOSTS_FILE'],

@@ -50,7 +50,7 @@ describe('desiredPod', () => {
     assert.deepEqual([worker?.name, worker?.image, worker?.['command']], ['train', 'mine:2', ['node']]);
     assert.deepEqual(
       worker?.env?.map((e) => e.name),
-      ['A', configVariable],
+      ['A', configVariable, 'HAYATE_NODE'],
     );
     assert.deepEqual([sidecar?.name, sidecar?.image, sidecar?.env], ['sidecar', 's:1', undefined]);
   });

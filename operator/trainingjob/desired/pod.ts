@@ -9,6 +9,7 @@ import {
   labels,
   metricsPortVariable,
   ncclIpVariable,
+  nodeVariable,
   type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
@@ -83,6 +84,7 @@ function workerContainer(job: Job, config: string, workerImage: string, template
   ];
   const podIp = { fieldRef: { fieldPath: 'status.podIP' } };
   const variables = [
+    { name: nodeVariable, valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } },
     ...(deviceOf(job.spec.workers) === 'gpu' ? [{ name: ncclIpVariable, valueFrom: podIp }] : []),
     ...(isOnHost ? [{ name: metricsPortVariable, value: String(metrics) }] : []),
   ];

@@ -150,6 +150,12 @@ export interface Hello {
   readonly worldSize: number;
   readonly jobUid: string;
   readonly attempt: number;
+  /** The member's version and a digest of its code. See build.ts. Workers of 0.8 send neither field. */
+  readonly build?:
+    | string
+    | undefined;
+  /** The name of the member's Kubernetes node. */
+  readonly node?: string | undefined;
 }
 
 export interface Welcome {
@@ -193,7 +199,7 @@ export interface PeerInfo {
   readonly planHash?:
     | string
     | undefined;
-  /** The member's communication.order, or empty if that is unset. Absent if the member cannot try both orders. */
+  /** The member's communication.order, or empty if that is unset. */
   readonly order?: string | undefined;
 }
 
@@ -1325,7 +1331,7 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
 };
 
 function createBaseHello(): Hello {
-  return { protocolVersion: 0, rank: 0, worldSize: 0, jobUid: "", attempt: 0 };
+  return { protocolVersion: 0, rank: 0, worldSize: 0, jobUid: "", attempt: 0, build: undefined, node: undefined };
 }
 
 export const Hello: MessageFns<Hello> = {
@@ -1344,6 +1350,12 @@ export const Hello: MessageFns<Hello> = {
     }
     if (message.attempt !== 0) {
       writer.uint32(48).uint32(message.attempt);
+    }
+    if (message.build !== undefined) {
+      writer.uint32(58).string(message.build);
+    }
+    if (message.node !== undefined) {
+      writer.uint32(66).string(message.node);
     }
     return writer;
   },
@@ -1399,6 +1411,22 @@ export const Hello: MessageFns<Hello> = {
             }
 
             message.attempt = reader.uint32();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.build = reader.string();
+            continue;
+          }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.node = reader.string();
             continue;
           }
         }

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { mergeConstants } from '../../communication/calibrate.ts';
 import { type Address, formatAddress } from '../../communication/transport/connector.ts';
+import { ownBuild } from '../../membership/build.ts';
 import { Coordinator, type CoordinatorOptions } from '../../membership/coordinator.ts';
 import { grpcLink, localLink, type OpenLink } from '../../membership/dial.ts';
 import { localAddressFor, parseAddress, resolver } from '../../membership/hosts.ts';
@@ -40,11 +41,13 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   const heartbeatTimeoutMs = config.communication.heartbeatTimeoutSeconds * 1000;
   const heartbeatMs = heartbeatIntervalMs(config.worldSize, heartbeatTimeoutMs);
   const { credentials, control } = retained;
+  const origin = { build: ownBuild(), node: environment.node };
   const coordinator =
     config.rank > 0 || control === undefined
       ? undefined
       : new Coordinator(control.server, {
           group: {
+            ...origin,
             jobUid,
             attempt,
             worldSize: config.worldSize,
@@ -69,7 +72,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   };
   const links = new LinkCheck(config, context.fabric);
   const member = new Member({
-    hello: { jobUid, attempt, protocolVersion, rank: config.rank, worldSize: config.worldSize },
+    hello: { jobUid, attempt, protocolVersion, rank: config.rank, worldSize: config.worldSize, ...origin },
     reach,
     rank0: config.peers[0] ?? '',
     // Let rank 0 time out first, since it can name the missing ranks.

@@ -5,8 +5,6 @@ import type { PeerInfo } from '../../membership/generated/control.ts';
  * Returns the `communication.order` that all ranks obey, which is that of rank 0. If the spec has changed, a new pod
  * has another order than the surviving pods, and ranks in different orders would wait for each other forever.
  */
-export function agreedOrder(ranks: readonly Pick<PeerInfo, 'order'>[], own: Order | undefined): Order | undefined {
-  // A worker of version 0.7.0 follows its own config, and takes an unset order for Priority.
-  if (ranks.some(({ order }) => order === undefined)) return own ?? 'Priority';
+export function agreedOrder(ranks: readonly Pick<PeerInfo, 'order'>[]): Order | undefined {
   return (['Priority', 'FIFO'] as const).find((order) => order === ranks[0]!.order);
 }

@@ -150,7 +150,7 @@ async function connect(
   const { deterministic } = config.training;
   const { device } = backend;
   const { buckets, awaitsAll, orderObstacle: obstacle } = built;
-  const statedOrder = agreedOrder(ranks, config.communication.order);
+  const statedOrder = agreedOrder(ranks);
   const hasTrial = triesOrders({ statedOrder, obstacle, device, deterministic });
   const { worldSize, processesPerWorker: ranksPerHost } = config;
   const settings = { order: statedOrder ?? 'Priority', hasTrial, algorithm, deterministic, device };
