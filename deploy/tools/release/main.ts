@@ -1,9 +1,13 @@
-/** Entry point of `npm run release`. Builds everything before it pushes anything, and pushes the chart last. */
+/**
+ * Entry point of `npm run release`. Builds everything before it pushes anything, and pushes the chart last. It never
+ * overwrites a tag: it skips what the registry has from the same sources, and refuses what it has from others.
+ */
 import { createHash } from 'node:crypto';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Command, Option } from '@commander-js/extra-typings';
+import { sourceDigest } from '@hayate/crds/source-digest.ts';
 import { version } from '@hayate/crds/version.ts';
 import { parseDocument, stringify } from 'yaml';
 import { InstallError } from '../../../worker/install/install-error.ts';
@@ -12,6 +16,8 @@ import { Registry } from './registry.ts';
 import { findTools, ReleaseError, run, type Tools } from './tools.ts';
 
 const namespace = 'hayate-system';
+/** The label of the images, and the annotation of the chart, that holds the digest of their sources. */
+const digestKey = 'dev.hayate.source-digest';
 
 /** Packages the chart with `registry` as its default image registry. Returns the path of the archive. */
 async function packageChart({ helm }: Tools, registry: string, directory: string): Promise<string> {
@@ -24,6 +30,9 @@ async function packageChart({ helm }: Tools, registry: string, directory: string
   if (server && repository)
     values.setIn(['monitoring', 'runbookUrl'], `${server}/${repository}/blob/v${version}/docs/guides/runbook.md`);
   writeFileSync(path.join(staged, 'values.yaml'), values.toString({ lineWidth: 0 }));
+  const description = parseDocument(readFileSync(path.join(staged, 'Chart.yaml'), 'utf8'));
+  description.setIn(['annotations', digestKey], digest);
+  writeFileSync(path.join(staged, 'Chart.yaml'), description.toString({ lineWidth: 0 }));
   await run([helm, 'package', staged, '--destination', staged], 'the chart could not be packaged', true);
   // Rename the archive, because Helm gives it the same name as the npm tarball.
   const archive = path.join(directory, `hayate-chart-${version}.tgz`);
@@ -41,10 +50,23 @@ async function installManifest({ helm }: Tools, archive: string): Promise<string
 const root = path.resolve(import.meta.dirname, '../../..');
 const targets = ['operator', 'worker', 'worker-gpu'] as const;
 
+/** The digest of everything that goes into the images, the chart and the CLI. */
+const digest = sourceDigest(root, [
+  '.npmrc',
+  'package.json',
+  'package-lock.json',
+  'charts/hayate',
+  'crds',
+  'operator',
+  'worker',
+  'deploy/cli',
+  'deploy/images',
+  'deploy/local',
+]);
+
 const codeChangeAdvice = `
-The images are tagged with Hayate's version, so helm upgrade does not roll out
-a second release of the same version. After a code change, commit the change
-and run "npm version --no-ignore-scripts patch" before you release. See
+One version is one code. To release changed code, commit the change, raise the
+version with "npm version --no-ignore-scripts patch", and release again. See
 "Roll out a code change" in docs/guides/install.md.`;
 
 const options = new Command('npm run release --')
@@ -63,6 +85,13 @@ async function release(staging: string): Promise<void> {
   const tools = findTools(process.env);
   mkdirSync(options.output, { recursive: true });
 
+  progress(`looking for version ${version} in ${registry.prefix}`);
+  const hasChart = isReleased('the chart', registry.describeChart(tools, version));
+  const imageOf = (target: string) => `${registry.prefix}/hayate-${target}:${version}`;
+  const missing = options.images.filter(
+    (target) => !isReleased(imageOf(target), registry.describeImage(tools, imageOf(target))),
+  );
+
   progress('building the XLA addon');
   await prebuildAddon(imageDirectory, process.env, console.log);
 
@@ -73,14 +102,15 @@ async function release(staging: string): Promise<void> {
   const pack = [process.execPath, '--no-warnings', path.join(root, 'deploy/tools/npm/main.ts'), staging];
   await run(pack, 'the npm package could not be built; run npm ci', true);
 
-  const images = [];
-  for (const target of options.images) images.push(await buildImage(tools, registry, target));
-  for (const image of images) {
+  for (const target of missing) await buildImage(tools, target, imageOf(target));
+  for (const image of missing.map(imageOf)) {
     progress(`pushing ${image}`);
     await registry.pushImage(tools, image);
   }
-  progress('pushing the chart');
-  await registry.pushChart(tools, chart);
+  if (!hasChart) {
+    progress('pushing the chart');
+    await registry.pushChart(tools, chart);
+  }
 
   copyWithChecksums(staging, options.output);
   const source = `oci://${registry.prefix}/charts/hayate --version ${version}${registry.isLoopback ? ' --plain-http' : ''}`;
@@ -88,8 +118,21 @@ async function release(staging: string): Promise<void> {
   console.log(`  helm install hayate ${source} --namespace hayate-system --create-namespace --wait`);
 }
 
-async function buildImage({ containerTool }: Tools, { prefix }: Registry, target: string): Promise<string> {
-  const image = `${prefix}/hayate-${target}:${version}`;
+/**
+ * Whether an earlier release has pushed `what`, given its metadata in the registry.
+ * @throws ReleaseError if that release had other sources
+ */
+function isReleased(what: string, metadata: string | undefined): boolean {
+  if (metadata === undefined) return false;
+  if (!metadata.includes(digest)) {
+    const problem = `the registry already has ${what} of version ${version}, from other code. Nothing was pushed.`;
+    throw new ReleaseError(`${problem}${codeChangeAdvice}`);
+  }
+  progress(`${what} is already released`);
+  return true;
+}
+
+async function buildImage({ containerTool }: Tools, target: string, image: string): Promise<void> {
   progress(`building ${image}`);
   const flags = {
     file: path.join(root, 'deploy/images/Dockerfile'),
@@ -98,10 +141,10 @@ async function buildImage({ containerTool }: Tools, { prefix }: Registry, target
     label: `org.opencontainers.image.version=${version}`,
   };
   const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
+  args.push(`--label=${digestKey}=${digest}`);
   // Unlike Docker and Podman, Buildah caches no layers by default.
   if (path.basename(containerTool) === 'buildah') args.push('--layers');
   await run([containerTool, 'build', ...args, root], `${image} could not be built; see above. Nothing was pushed`);
-  return image;
 }
 
 function copyWithChecksums(from: string, to: string): void {

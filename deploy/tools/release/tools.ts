@@ -28,6 +28,12 @@ export function findTools(env: NodeJS.ProcessEnv): Tools {
   return { containerTool, helm };
 }
 
+/** Runs a command without showing its output, and without throwing if it fails. */
+export function query([program = '', ...args]: readonly string[]): { isOk: boolean; stdout: string; stderr: string } {
+  const { status, stdout, stderr } = spawnSync(program, args, { encoding: 'utf8', maxBuffer: 2 ** 26 });
+  return { isOk: status === 0, stdout, stderr };
+}
+
 /**
  * Runs a command, and shows its output in the terminal.
  * @returns the command's stdout if `captures` is true, and otherwise an empty string

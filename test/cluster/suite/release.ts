@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { appendFileSync, cpSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { version } from '@hayate/crds/version.ts';
-import { dist, kubectl, operatorNamespace, run } from '../kubernetes.ts';
+import { dist, kubectl, operatorNamespace, registry as released, run } from '../kubernetes.ts';
 import { startRegistry } from '../registry.ts';
 import { runRelease } from '../release.ts';
 
@@ -34,6 +34,53 @@ describe('npm run release', () => {
     await assert.rejects(runRelease(['--registry', 'localhost:1'], { PATH: directory, HELM: '', CONTAINER_TOOL: '' }), {
       stdout: '',
       stderr: /^release failed: no container tool works .*\nhelm was not found; .*\n$/,
+    });
+  });
+
+  describe('of a version that the registry has', () => {
+    const release = (checkout: string, prefix: string) => {
+      const options = ['--registry', prefix, '--output', path.join(directory, 'again'), '--images', 'operator'];
+      return run(process.execPath, [path.join(checkout, 'deploy/tools/release/main.ts'), ...options]);
+    };
+    const root = path.resolve(import.meta.dirname, '../../..');
+    let changed: string;
+    before(() => {
+      changed = path.join(directory, 'changed');
+      for (const name of [
+        '.npmrc',
+        'package.json',
+        'package-lock.json',
+        'charts',
+        'crds',
+        'deploy',
+        'operator',
+        'worker',
+      ])
+        cpSync(path.join(root, name), path.join(changed, name), { recursive: true });
+      symlinkSync(path.join(root, 'node_modules'), path.join(changed, 'node_modules'));
+      appendFileSync(path.join(changed, 'worker/main.ts'), '// A change.\n');
+    });
+
+    it('refuses changed code, and says how to raise the version', async () => {
+      const stderr = /already has the chart of version \S+, from other code\. Nothing was pushed.*npm version/s;
+      await assert.rejects(release(changed, released), { stderr });
+    });
+
+    it('completes an interrupted release, but only with the same code', async () => {
+      const prefix = `${released}/interrupted`;
+      const [from, to] = [released, prefix].map((each) => `${each}/hayate-operator:${version}`);
+      await run('buildah', ['push', '--tls-verify=false', from!, `docker://${to}`]);
+      await assert.rejects(release(changed, prefix), { stderr: /already has \S+hayate-operator.* from other code/ });
+
+      const output = await release(root, prefix);
+      assert.match(output, /hayate-operator\S+ is already released.*pushing the chart.*Released Hayate/s);
+      assert.doesNotMatch(output, /(building|pushing) \S+hayate-operator/);
+    });
+
+    it('pushes nothing if the registry does not answer', async () => {
+      const stopped = await startRegistry({ directory });
+      stopped[Symbol.dispose]();
+      await assert.rejects(release(root, `localhost:${stopped.port}/ml`), { stderr: /cannot tell whether/ });
     });
   });
 
