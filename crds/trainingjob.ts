@@ -229,6 +229,7 @@ export type ConditionType =
   | 'InitialWeightsMatched'
   | 'MemoryBudgetLowered'
   | 'NodeLost'
+  | 'ProgressUnknown'
   | 'Reconciling'
   | 'ReducedSize'
   | 'Running'
@@ -422,7 +423,12 @@ export const trainingJobStatus = z.object({
   credentials: credentialsReference
     .optional()
     .describe('The Secret with which the workers authenticate each other, and the token for their /status.'),
-  workerImage: z.string().max(1024).optional().describe('The image of workers whose template names none.'),
+  workerImage: z
+    .string()
+    .max(1024)
+    .optional()
+    .describe('The image of workers whose template names none. The job keeps it when the operator is upgraded.'),
+  workerVersion: z.string().max(64).optional().describe('The version of Hayate in workerImage.'),
   preparation: z
     .object({
       attempt: z.int32(),

@@ -999,8 +999,12 @@ spec:
                       maxLength: 64
                 workerImage:
                   type: string
-                  description: The image of workers whose template names none.
+                  description: The image of workers whose template names none. The job keeps it when the operator is upgraded.
                   maxLength: 1024
+                workerVersion:
+                  type: string
+                  description: The version of Hayate in workerImage.
+                  maxLength: 64
                 preparation:
                   type: object
                   description: "Tokenizing of text, planning and compilation of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed."

@@ -13,6 +13,17 @@ export function compatibilityWith(other: string): 'same' | 'compatible' | 'incom
   return mine?.[1] === theirs?.[1] && distance <= 1 ? 'compatible' : 'incompatible';
 }
 
+/** Whether `text` is a semantic version that fits into `status.workerVersion`. */
+export function isVersion(text: unknown): text is string {
+  return typeof text === 'string' && text.length <= 64 && /^\d+\.\d+\.\d+([+-][\w.+-]+)?$/.test(text);
+}
+
+/** Whether version `a` comes after version `b`. A prerelease, such as 1.0.0-rc.1, comes before its release. */
+export function isNewer(a: string, b: string): boolean {
+  const sortKey = (text: string) => (text.includes('-') ? text.replace('-', ' a') : `${text} z`);
+  return sortKey(a).localeCompare(sortKey(b), 'en', { numeric: true }) > 0;
+}
+
 /** Error message for an unsupported version skew between operator and worker. */
 export function versionAdvice(operator: string): string {
   return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or update the operator to ${version} with helm upgrade`;

@@ -33,7 +33,10 @@ describe('preflightProblems', () => {
 
   it('says how to install the CRD, and which fields an outdated one would drop', async () => {
     const [absent] = await preflightProblems({ client: clusterWith(undefined), ...scope });
-    assert.match(absent ?? '', /has no TrainingJob CRD; install .* kubectl apply --server-side/);
+    assert.match(
+      absent ?? '',
+      /has no TrainingJob CRD; install .* helm upgrade .* kubectl apply --server-side --force-conflicts/,
+    );
     const { suspend: _, ...spec } = schema.properties!['spec']!.properties!;
     const older = { ...schema, properties: { ...schema.properties, spec: { type: 'object', properties: spec } } };
     const [old] = await preflightProblems({ client: clusterWith(older as StructuralSchema), ...scope });

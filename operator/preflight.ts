@@ -16,7 +16,7 @@ export interface PreflightOptions {
 }
 
 const howToInstall =
-  "install this release's CRD: kubectl apply --server-side -f crds/trainingjob.yaml, or helm upgrade with crds.enabled=true";
+  "install this release's CRD: if a Helm release such as hayate-crd owns it, run helm upgrade on that release; otherwise run kubectl apply --server-side --force-conflicts -f crds/trainingjob.yaml";
 
 /** Checks the CRD and RBAC permissions. Returns an actionable message for each problem. */
 export async function preflightProblems(options: PreflightOptions): Promise<string[]> {

@@ -1,10 +1,11 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import { unobserved } from '@hayate/crds/trainingjob.ts';
+import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { isBetweenAttempts, isFinished, maxMessageLength } from './conditions.ts';
 import { type Plan, type PlanSettings, withRequeue } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { checkpointClaimProblem, sharedStorageProblem } from './desired/checkpoint-volume.ts';
+import { withStatusTokenOf } from './desired/credentials.ts';
 import type { Job } from './desired/labels.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { awaitHandover, createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
@@ -19,7 +20,7 @@ import {
   prepareAttempt,
   suspend,
 } from './phases/between-attempts.ts';
-import { imageOf, planAttempt } from './phases/in-attempt.ts';
+import { planAttempt } from './phases/in-attempt.ts';
 import { refuseSpec } from './phases/refusal.ts';
 import { joinGang } from './placement/membership.ts';
 import { yieldIfBlocking } from './placement/yielding.ts';
@@ -28,7 +29,9 @@ import { deleteOrphans } from './removal.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { reportLostNodes } from './status/lost-nodes.ts';
-import { countWorkers, warningEvents, withGoodput } from './status/status.ts';
+import { countWorkers, isMember, warningEvents, withGoodput } from './status/status.ts';
+import { imageEvents, imageOf, withWorkerImage } from './worker-image.ts';
+import { attemptOf } from './worker-pod.ts';
 
 /** What a job with a valid spec is doing. If several states apply, {@link stateOf} decides their precedence. */
 type JobState = 'Finished' | 'FinishedWhileStopping' | 'Suspended' | 'BetweenAttempts' | 'InAttempt';
@@ -50,7 +53,8 @@ interface Stage {
 const stages: Readonly<Record<string, Stage>> = {
   standbyPods: {
     states: ['InAttempt'],
-    amend: (plan, { observed, job, settings }) => createStandbyPods(observed, job, plan, imageOf(job, settings)),
+    amend: (plan, { observed, job, settings }) =>
+      createStandbyPods(observed, job, plan, imageOf(observed.status, job, settings).workerImage),
   },
   gang: {
     states: ['InAttempt'],
@@ -76,7 +80,7 @@ const stages: Readonly<Record<string, Stage>> = {
 const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteOrphans];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
-const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWarnings, reportWait, countGoodput];
+const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWarnings, reportImage, reportWait, countGoodput];
 
 /**
  * Plans the next actions for a TrainingJob, without side effects. The status records an attempt's start before pods are
@@ -121,7 +125,8 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
   return problem === undefined ? undefined : refusing([problem]);
 }
 
-function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan {
+function planValidJob(given: Observed, job: Job, settings: PlanSettings): Plan {
+  const stored = isFinished(given.status) ? given : { ...given, status: withFactsOfPods(given, job, settings) };
   const isStopped = isFinished(stored.status) || job.spec.suspend;
   // If a failure turns out to be caused by a lost node, the failure no longer counts towards maxRestarts.
   const observed = isStopped ? stored : { ...stored, status: withLostNodesExcused(stored, job) };
@@ -130,6 +135,13 @@ function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan 
   return Object.values(stages)
     .filter(({ states }) => states?.includes(state) ?? true)
     .reduce((plan, { amend }) => amend(plan, planning), firstPlan(state, planning));
+}
+
+/** Another version of the operator or of the CRD may have left the image or the status token out of the status. */
+function withFactsOfPods({ status, pods }: Observed, job: Job, settings: PlanSettings): TrainingJobStatus {
+  const members = pods.filter((pod) => isMember(pod, status, job.spec.workers.replicas));
+  const [oldest] = members.toSorted((a, b) => attemptOf(a) - attemptOf(b));
+  return withWorkerImage(withStatusTokenOf(members, status), job, oldest, settings);
 }
 
 function stateOf({ observed, job }: Planning): JobState {
@@ -149,7 +161,7 @@ function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan
     case 'Suspended':
       return suspend(observed, countWorkers(observed, job));
     case 'BetweenAttempts':
-      return prepareAttempt(observed, job, imageOf(job, settings));
+      return prepareAttempt(observed, job, settings);
     case 'InAttempt':
       return planAttempt(observed, job, settings);
   }
@@ -161,6 +173,10 @@ function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {
 
 function reportWarnings(observed: Observed, plan: Plan): Plan {
   return { ...plan, events: [...plan.events, ...warningEvents(observed.status, plan.status)] };
+}
+
+function reportImage({ status, job }: Observed, plan: Plan): Plan {
+  return { ...plan, events: [...plan.events, ...imageEvents(status, plan.status, job)] };
 }
 
 /** Copies `plan.wait` to `status.waiting`. `waiting.since` changes only if the job waits for something new. */

@@ -15,6 +15,8 @@ export const conditionReasons = [
   'Resized',
   'FullSize',
   'CredentialsMissing',
+  'VersionSkew',
+  'PollRefused',
   'PodTerminating',
   'AllWorkersSucceeded',
   'Succeeded',

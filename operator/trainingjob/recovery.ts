@@ -7,6 +7,7 @@ import type { Job } from './desired/labels.ts';
 import { type CauseClass, isCausedByService, type Termination, workerState } from './failure/diagnosis.ts';
 import type { Observed } from './observe.ts';
 import { hasCurrentConfig } from './spec-change.ts';
+import { isImageTooFar } from './worker-image.ts';
 import { attemptOf, indexOf } from './worker-pod.ts';
 
 /*
@@ -93,7 +94,7 @@ function isPending(status: TrainingJobStatus): boolean {
  */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
-  if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;
+  if (job.spec.failurePolicy.restartStrategy === 'Recreate' || isImageTooFar(status, job)) return undefined;
   const members = pods.filter((pod) => attemptOf(pod) === podAttemptOf(status, indexOf(pod)));
   const byState = Map.groupBy(members, (pod) => workerState(pod, nowMs).kind);
   const survivors = (byState.get('running') ?? []).filter((pod) => pod.status?.podIP);

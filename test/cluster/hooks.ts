@@ -13,7 +13,7 @@ const diagnosticCommands = [
   'logs --selector=app.kubernetes.io/component=worker --prefix --tail=20 --ignore-errors',
 ];
 
-async function printDiagnostics(): Promise<void> {
+export async function printDiagnostics(): Promise<void> {
   for (const command of diagnosticCommands) {
     const output = await kubectl(...command.split(' ')).catch((error: Error) => error.message);
     console.error(`\n$ kubectl ${command}\n${output.trim()}`);

@@ -21,7 +21,7 @@ const pure = [
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|lost-nodes|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|volumes|yielding))\.ts$/,
-  /^operator\/trainingjob\/(dependencies|other-jobs|plan|batches|decision|conditions|kubernetes-messages|worker-pod|recovery|rejection|removal|startup|stored-spec|spec-change|service-account|metrics)\.ts$/,
+  /^operator\/trainingjob\/(dependencies|other-jobs|plan|batches|decision|conditions|kubernetes-messages|worker-image|worker-pod|recovery|rejection|removal|startup|stored-spec|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|elastic|failure|phases)\//,

@@ -210,7 +210,12 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   return { state: validated.state, events: [...events, ...validated.events] };
 }
 
-const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
+const warningTypes = new Set<string>([
+  ...Object.values(warningConditions),
+  'CheckpointOverdue',
+  'MemoryBudgetLowered',
+  'ProgressUnknown',
+]);
 
 /** Returns the warnings that are not yet printed, and records them in `state` so that each is printed only once. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {

@@ -5,6 +5,8 @@ export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachabilit
   pod: string;
   /** True if the worker has missed two polls in a row. */
   isSilent?: boolean | undefined;
+  /** True if the worker does not accept the job's status token. */
+  isRefused?: boolean | undefined;
   /**
    * The attempt number that the worker reports. A worker that keeps running through a restart reports the previous
    * attempt until a replacement pod connects to it.

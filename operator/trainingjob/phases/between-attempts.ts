@@ -13,7 +13,7 @@ import {
   usesKueue,
   withConditions,
 } from '../conditions.ts';
-import { type Plan, type Wait, withRequeue } from '../decision.ts';
+import { type Plan, type PlanSettings, type Wait, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, failuresWithCheckpoint, yieldBackoffMs } from '../failure/backoff.ts';
@@ -28,10 +28,11 @@ import { specChangeEvents } from '../spec-change.ts';
 import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
+import { adviceToMove, describeSkew, imageForAttempt } from '../worker-image.ts';
 import { attemptOf, indexOf } from '../worker-pod.ts';
 
 /** Starts the next attempt. First waits for the backoff, and for the deletion of the pods that will be replaced. */
-export function prepareAttempt(observed: Observed, job: Job, workerImage: string): Plan {
+export function prepareAttempt(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const failed = failByRule(observed, job);
   if (failed !== undefined) return failed;
   const { status, nowMs } = observed;
@@ -59,6 +60,8 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
+  const image = imageForAttempt(status, job, settings);
+  if (image === undefined) return waitForNewerOperator(observed, job, settings);
   // A deleted job of the same name may have left pods behind. Pod names contain the attempt number, so start above the
   // attempt numbers of those pods to avoid a name collision.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
@@ -76,8 +79,7 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
     workers: { ...noWorkers, desired: size, created, summary: `0/${size}` },
     startTime: status.startTime ?? timestamp(nowMs),
     attemptStartTime: timestamp(nowMs),
-    // `hayate export` starts a pod from this image to read the job's volume.
-    workerImage,
+    ...image,
   };
   const next = completeStatus(observed, started, [
     { type: 'Suspended', status: false, reason: 'Resumed', message },
@@ -92,6 +94,17 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
     wait: waitForScheduler(attempt),
     credentialsRequest: { job, attempt, reusable },
   };
+}
+
+/** Holds a job whose workers would refuse this operator's config, which would fail the job for good. */
+function waitForNewerOperator(observed: Observed, job: Job, settings: PlanSettings): Plan {
+  const { status, pods } = observed;
+  const message = [describeSkew(status), adviceToMove(status, job, settings)].filter(Boolean).join('; ');
+  const { overdue: _, ...removal } = removePods(observed, job, pods);
+  const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, [
+    { type: 'Running', status: false, reason: 'VersionSkew', message },
+  ]);
+  return { ...removal, status: next, events: [], wait: { for: 'User', message } };
 }
 
 /**

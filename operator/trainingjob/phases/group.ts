@@ -1,10 +1,10 @@
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
-import type { Job } from '../desired/labels.ts';
+import { type Job, workerContainer } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
-import { type Termination, type WorkerState, workerState } from '../failure/diagnosis.ts';
-import { schedulingFailureOf, volumeAdvice, withoutPreemption } from '../kubernetes-messages.ts';
+import { stuckContainer, type Termination, type WorkerState, workerState } from '../failure/diagnosis.ts';
+import { isPullError, schedulingFailureOf, volumeAdvice, withoutPreemption } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
 import type { Member } from '../startup.ts';
@@ -22,7 +22,8 @@ export interface Group {
   terminations: readonly Termination[];
 }
 
-export function groupOf(observed: Observed, job: Job): Group {
+/** @param imageAdvice what the user can do if the job's image cannot be pulled */
+export function groupOf(observed: Observed, job: Job, imageAdvice: string | undefined): Group {
   const { status, pods, nowMs } = observed;
   const attempt = status.attempt ?? 0;
   const { replicas: size, processesPerWorker } = job.spec.workers;
@@ -32,7 +33,7 @@ export function groupOf(observed: Observed, job: Job): Group {
   // The status shows only the first unschedulable pod, and the search for a cause examines every node.
   const unschedulable = memberPods.find(schedulingFailureOf);
   const members = memberPods.map((pod) => {
-    const state = workerState(pod, nowMs);
+    const state = withImageAdvice(workerState(pod, nowMs), pod, imageAdvice);
     const cause = pod === unschedulable ? schedulingProblem(pod, observed) : undefined;
     return { pod, state: explained(state, pod, cause, observed, job) };
   });
@@ -51,6 +52,13 @@ export function groupOf(observed: Observed, job: Job): Group {
 
 export function survivorsOf({ status }: Observed, { members }: Group): Member[] {
   return members.filter(({ pod }) => attemptOf(pod) !== status.attempt);
+}
+
+function withImageAdvice(state: WorkerState, pod: Pod, advice: string | undefined): WorkerState {
+  if (state.kind !== 'waiting' || advice === undefined) return state;
+  const stuck = stuckContainer(pod);
+  const isUnavailable = isPullError(stuck?.reason) && stuck?.image === workerContainer(pod)?.image;
+  return isUnavailable ? { kind: 'waiting', problem: `${state.problem}; ${advice}` } : state;
 }
 
 /** If the worker is waiting, adds a cause that its pod does not report, such as a lost node or a volume in use. */

@@ -1,4 +1,3 @@
-import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
@@ -26,6 +25,7 @@ import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, type Member, preparationOf, type Starting } from '../startup.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
+import { adviceToMove, describeSkew, imageOf, isImageTooFar, withWorkerVersion } from '../worker-image.ts';
 import { attemptOf, indexOf } from '../worker-pod.ts';
 import { endingsOf } from './endings.ts';
 import { type Group, groupOf, survivorsOf } from './group.ts';
@@ -39,7 +39,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   if (status.workers !== undefined && status.workers.desired !== size)
     return restartUncounted(observed, job, 'Scaled', `workers.replicas is now ${size}; restarting all workers`);
 
-  const group = groupOf(observed, job);
+  const group = groupOf(observed, job, adviceToMove(status, job, settings));
   const refusal = settings.hasSharedVolume ? undefined : refuseWithoutStorage(observed, job, group.members);
   if (refusal !== undefined) return refusal;
 
@@ -79,6 +79,8 @@ function continueAttempt(observed: Observed, job: Job, settings: PlanSettings, a
     const message = 'status.credentials is missing; restarting all workers with a new Secret';
     return restartUncounted(observed, job, 'CredentialsMissing', message);
   }
+  if (indices.length > 0 && isImageTooFar(status, job))
+    return restartUncounted(observed, job, 'VersionSkew', `${describeSkew(status)}; stopping all workers`);
 
   const newPods = indices.map((index) => workerPod(observed, job, settings, group, index));
   const creations = newPods.map((pod): Action => ({ kind: 'createPod', pod }));
@@ -141,14 +143,11 @@ function workerPod(observed: Observed, job: Job, settings: PlanSettings, group: 
   const { progress, checkpoint, attempt = 0 } = status;
   const reached = progress && { step: progress.step, checkpointStep: checkpoint?.step ?? 0 };
   const replacement = replacementOf(observed, job, group, index);
-  const pod = desiredPod(job, index, attempt, imageOf(job, settings), { reached }, replacement);
+  const image = imageOf(status, job, settings);
+  const pod = withWorkerVersion(desiredPod(job, index, attempt, image.workerImage, { reached }, replacement), image);
   const mounted = settings.hasSharedVolume === true ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
   const steered = awayFromSuspects(withAvoidedNodes(mounted, status.avoidedNodes), status, nowMs);
   return withCredentials(steered, status.credentials!);
-}
-
-export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
-  return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 
 /** The conditions of a running job. The job stays Running if a node is unreachable, as its workers may still run. */

@@ -22,10 +22,11 @@ describe('ReportReader', () => {
     server = undefined;
   });
 
-  const serve = async (body: string) => {
+  const serve = async (body: string, statusCode = 200) => {
     let requests = 0;
     server = createServer((request, response) => {
       requests += 1;
+      response.statusCode = statusCode;
       response.end(request.url === '/status' ? body : '');
     });
     server.listen(0, rank0.address);
@@ -69,6 +70,14 @@ describe('ReportReader', () => {
     reader?.forget('n/vgg');
     assert.equal(reader?.latest('n/vgg'), undefined);
     assert.equal(requests(), 1);
+  });
+
+  it('tells a refused poll from a worker that has no report yet', async () => {
+    await serve('/status needs a token', 403);
+    const reports: string[] = [];
+    await poll(new ManualClock(), reports);
+    assert.deepEqual(reader?.poll('n/vgg')?.pollAnswers, [{ pod: 'w0', isRefused: true }]);
+    assert.deepEqual(reports, ['n/vgg']);
   });
 
   it('ignores invalid and oversized responses', async () => {

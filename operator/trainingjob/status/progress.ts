@@ -143,20 +143,23 @@ type Worker = ReportSource['workers'][number];
 interface Answer {
   pod: string;
   hasAnswered: boolean;
+  isRefused: boolean;
   report?: WorkerReport | undefined;
 }
 
 async function askWorker({ pod, address, port }: Worker, { uid, statusToken }: ReportSource): Promise<Answer> {
   const response = await requestTelemetry({ host: address, port, path: statusPath(statusToken), timeoutMs, maxBytes });
   const report = response?.status === 200 ? workerReport.safeParse(parseOptional(response.body)).data : undefined;
-  return { pod, hasAnswered: response !== undefined, report: report?.job.uid === uid ? report : undefined };
+  const isRefused = response?.status === 403;
+  return { pod, hasAnswered: response !== undefined, isRefused, report: report?.job.uid === uid ? report : undefined };
 }
 
 /**
  * Extracts what a worker's report says about its peers and its storage. A busy worker may miss one poll, so its
  * previous answer is kept until it misses a second poll.
  */
-function pollAnswerOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): PollAnswer {
+function pollAnswerOf({ pod, hasAnswered, isRefused, report }: Answer, { poll, missed }: Followed): PollAnswer {
+  if (isRefused) return { pod, isRefused };
   const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
   if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
   if (missed?.has(pod)) return { pod, isSilent: true };

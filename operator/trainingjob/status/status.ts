@@ -50,13 +50,25 @@ export function completeStatus(
   const isStarting = (next.phase === 'Starting' || next.phase === 'Restarting') && !isBetweenAttempts(next);
   if (!isStarting) delete next.preparation;
   const current = withProgress(next, observed);
-  return withConditions(current, identity.generation, nowMs, overdueCondition(observed, current));
+  const derived = [...overdueCondition(observed, current), refusedPollCondition(observed, current)];
+  return withConditions(current, identity.generation, nowMs, derived);
 }
 
 function acceptedCondition({ problems }: Observed): DesiredCondition {
   if (problems.length === 0) return { type: 'Accepted', status: true, reason: 'Valid', message: 'the spec is valid' };
   const message = `suspend or delete the job, and apply a corrected manifest: ${problems.join('; ')}`;
   return { type: 'Accepted', status: false, reason: 'Invalid', message };
+}
+
+/** The ProgressUnknown condition. Without it, a worker that refuses the operator's polls would freeze the status. */
+function refusedPollCondition({ pollAnswers }: Observed, status: TrainingJobStatus): DesiredCondition {
+  const type = 'ProgressUnknown';
+  const isPolled = !isFinished(status) && !isBetweenAttempts(status);
+  const refusal = isPolled ? pollAnswers.find(({ isRefused }) => isRefused) : undefined;
+  if (refusal === undefined) return { type, status: false, reason: 'Resolved', message: 'no worker refuses a poll' };
+  const problem = `${refusal.pod} refuses the operator's requests for /status (403), so the job's status may be out of date`;
+  const advice = 'allow these requests in any proxy of the pod, or else set suspend to true and then to false';
+  return { type, status: true, reason: 'PollRefused', message: `${problem}; ${advice}` };
 }
 
 /** The InitialWeightsMatched condition. Resuming from a checkpoint leaves the condition unchanged. */
@@ -248,7 +260,7 @@ export function warningEvents(before: TrainingJobStatus, after: TrainingJobStatu
 function warningReasonOf({ type, status, reason }: Condition): string | undefined {
   if (status === 'False') return type === 'Accepted' || type === 'InitialWeightsMatched' ? reason : undefined;
   if (type === 'CheckpointOverdue' || type === 'Straggler' || type === 'MemoryBudgetLowered') return type;
-  return types.some((each) => each === type) ? reason : undefined;
+  return type === 'ProgressUnknown' || types.some((each) => each === type) ? reason : undefined;
 }
 
 export const goodputFields = {

@@ -8,16 +8,20 @@ import { withLock } from '@hayate/worker/install/lock.ts';
 import { nodeBinaries } from '../binaries.ts';
 import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
+import { unmetRequirements } from '../requirements.ts';
 
-/** A commit of the previous minor version. Until 0.8, it is an earlier commit of 0.7, the first published version. */
-const previous = '0e9a6ee247fd2e28372d041ec0b0774338760c2f';
+/** The previous release: the first commit that calls itself 0.8.0. */
+const previous = '14d4d5d1ffb04564d623305ca6f7224f2787a0e5';
 const root = path.resolve(import.meta.dirname, '../../..');
 
-describe('an upgrade from an earlier version @long @linux', () => {
-  it('keeps its running jobs, which survive a killed worker and succeed', async function () {
+// .ci/run runs this file by its name, despite the tag.
+describe('an upgrade from the previous release, and a rollback @long @linux', () => {
+  it('keep the images of jobs, which survive a killed worker and end with the right weights', async function () {
     this.timeout(7_200_000);
-    if (spawnSync('git', ['cat-file', '-e', previous], { cwd: root }).status !== 0)
-      return skipTest(this, 'the clone lacks the previous version; run git fetch --unshallow');
+    const unmet = unmetRequirements(([program = '', ...args]) => spawnSync(program, args).status === 0);
+    if (unmet.length > 0) return skipTest(this, unmet.join('\n'));
+    const hasHistory = spawnSync('git', ['cat-file', '-e', previous], { cwd: root }).status === 0;
+    assert.ok(hasHistory, 'the clone lacks the previous release; run git fetch --unshallow');
     using checkout = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-previous-'));
     // Its release runs with this checkout's packages, and installs its own into the images.
     const copy = 'cp -alT "$0/node_modules" node_modules || cp -aT "$0/node_modules" node_modules';

@@ -1,38 +1,46 @@
-/** Upgrades the operator under running jobs, in the test node's network. Started by upgrade.test.ts. */
+/** Upgrades and rolls back the operator under running jobs, in the test node's network. Started by upgrade.test.ts. */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { createJob, jobOf, mnistJob } from '../../e2e/local-cluster.ts';
-import { createCheckpointVolume } from '../hooks.ts';
+import { createCheckpointVolume, printDiagnostics } from '../hooks.ts';
 import {
   apply,
   client,
-  install,
   jobUntil,
   killContainer,
   kubectl,
   onNode,
   operatorNamespace,
-  registry,
   restrictedNamespace,
   run,
   waitForSuccess,
 } from '../kubernetes.ts';
 import { startRegistry } from '../registry.ts';
+import { newCheckpointFormat, releaseAs } from './builds.ts';
 
 const [checkout = '', directory = '', port] = process.argv.slice(2);
 const inPrevious = (file: string) => path.join(checkout, file);
-const previousRegistry = `localhost:${port}/ml`;
-const { version } = JSON.parse(readFileSync(inPrevious('package.json'), 'utf8'));
-const previousImage = `${previousRegistry}/hayate-worker:${version}`;
+/** Holds all three versions. */
+const registry = `localhost:${port}/ml`;
+const previous: string = JSON.parse(readFileSync(inPrevious('package.json'), 'utf8')).version;
+const [major = 0, minor = 0] = previous.split('.').map(Number);
+/** Two builds of this checkout. The later one writes checkpoints that the earlier one cannot read. */
+const current = `${major}.${minor + 1}.0`;
+const next = `${major}.${minor + 2}.0`;
 
-await using stack = new AsyncDisposableStack();
-stack.defer(async () => client.close());
-stack.use(await startRegistry({ directory, port: Number(port) }));
-await apply(restrictedNamespace('default'), restrictedNamespace(operatorNamespace));
-await createCheckpointVolume();
-const chart = [`oci://${previousRegistry}/charts/hayate`, '--plain-http'];
-await run('helm', ['install', 'hayate', ...chart, '--namespace', operatorNamespace, '--wait']);
+const log = (message: string) => console.log(`${Math.round(process.uptime())} s: ${message}`);
+const helm = (...args: string[]) => run('helm', [...args, '--namespace', operatorNamespace, '--wait', '--timeout=10m']);
+const chartOf = (version: string) => [`oci://${registry}/charts/hayate`, '--plain-http', '--version', version];
+const upgradeTo = (version: string) => helm('upgrade', 'hayate', ...chartOf(version), '--reset-then-reuse-values');
+
+const ofPods = async (selector: string, field: string) =>
+  (await kubectl('get', 'pods', '-A', `--selector=${selector}`, `--output=jsonpath={.items[*].${field}}`)).split(' ');
+const imagesOf = (selector: string) => ofPods(selector, 'spec.containers[0].image');
+const workers = 'app.kubernetes.io/component=worker';
+const patchJob = (name: string, patch: object, ...options: string[]) =>
+  kubectl('patch', 'trainingjob', name, '--type=merge', `--patch=${JSON.stringify(patch)}`, ...options);
 
 /** Takes a second per step until the file `hurry` is on the volume of rank 0, so that no job ends too early. */
 const paced = `import { existsSync } from 'node:fs';
@@ -44,55 +52,144 @@ export default { ...small, async *data(context) {
     yield batch;
   }
 } };`;
-const data = { 'small.ts': readFileSync(inPrevious('test/e2e/programs/small.ts'), 'utf8'), 'paced.js': paced };
-await apply({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'programs', namespace: 'default' }, data });
+const steps = 1500;
 
-const steps = 2000;
-/** `pinned` stands for a user's own image, which nobody rebuilds for an upgrade. */
-const images = { undisturbed: undefined, pinned: previousImage, unpinned: undefined };
-const names = Object.keys(images);
-for (const [name, image] of Object.entries(images)) {
+function submit(name: string): Promise<void> {
   const spec = {
-    workers: { replicas: 2, template: { spec: { containers: [{ name: 'worker', image }] } } },
+    workers: { replicas: 2 },
     training: { program: { configMap: { name: 'programs' }, module: 'paced.js' }, globalBatchSize: 8, steps },
-    checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints' },
+    checkpoint: { everySteps: 100, volumeClaimName: 'checkpoints' },
+    // On a busy machine, no timeout may cause a restart beside those that the test counts.
+    communication: { heartbeatTimeoutSeconds: 120, timeoutSeconds: 300 },
+    limits: { startupSeconds: 1800 },
   };
-  await createJob({ client }, mnistJob(name, spec));
+  return createJob({ client }, mnistJob(name, spec));
 }
-for (const name of names)
-  await jobUntil(name, ({ phase, checkpoint }) => phase === 'Running' && (checkpoint?.step ?? 0) > 0);
 
-const ofPods = async (selector: string, field: string) =>
-  (await kubectl('get', 'pods', '-A', `--selector=${selector}`, `--output=jsonpath={.items[*].${field}}`)).split(' ');
-const imagesOf = (selector: string) => ofPods(selector, 'spec.containers[0].image');
-const workerUids = () => ofPods('app.kubernetes.io/component=worker', 'metadata.uid');
-const uids = await workerUids();
-
-console.log(`upgrading from ${version}`);
-await install('--reset-then-reuse-values');
-while (!(await imagesOf('app.kubernetes.io/component=operator')).every((image) => image.startsWith(registry)));
-for (const name of names) {
+/** Waits until the operator reports a new step of the job. */
+async function advances(name: string): Promise<void> {
   const before = (await jobOf({ client }, name)).status?.progress?.step ?? 0;
-  await jobUntil(name, ({ progress }) => (progress?.step ?? 0) > before);
+  const status = await jobUntil(
+    name,
+    ({ phase, progress }) => phase === 'Failed' || (phase === 'Running' && (progress?.step ?? 0) > before),
+  );
+  assert.equal(status.phase, 'Running', JSON.stringify(status));
 }
-assert.deepEqual(await workerUids(), uids);
 
-console.log('the new operator follows the progress of the same pods; killing workers');
-for (const name of ['pinned', 'unpinned']) await killContainer(`${name}-w1-a1`);
-await onNode('touch /var/checkpoints/hurry');
-const undisturbed = await waitForSuccess('undisturbed');
-assert.deepEqual([undisturbed.attempt, undisturbed.failures], [1, undefined]);
-assert.ok(undisturbed.progress?.weightsDigest);
-for (const name of ['pinned', 'unpinned']) {
-  const { attempt, failures, progress } = await waitForSuccess(name);
-  console.log(name, failures, await imagesOf(`hayate.dev/job=${name}`));
-  assert.match(await kubectl('logs', `${name}-w1-a${attempt}`), new RegExp(`from step [1-9][0-9]* to ${steps}`));
-  assert.equal(progress?.weightsDigest, undisturbed.progress.weightsDigest);
+/** Starts a job that runs, one that is suspended with a checkpoint, and one whose second pod a quota refuses. */
+async function startJobs(): Promise<void> {
+  const names = ['running', 'suspended'];
+  for (const name of names) await submit(name);
+  for (const name of names) await advances(name);
+  await patchJob('suspended', { spec: { suspend: true } });
+  await jobUntil('suspended', (status) => status.workers?.created === 0 && status.checkpoint !== undefined);
+  await kubectl('create', 'quota', 'pods', `--hard=pods=${(await imagesOf(workers)).length + 1}`);
+  await submit('half');
+  await jobUntil('half', (status) => status.workers?.created === 1 && status.waiting?.for === 'Quota');
 }
-assert.deepEqual(await imagesOf('hayate.dev/job=pinned'), [previousImage, previousImage]);
-for (const image of await imagesOf('hayate.dev/job=unpinned')) assert.ok(image.startsWith(registry), image);
 
-console.log(`submitting a job with the CLI of ${version}`);
-const submit = [inPrevious('deploy/cli/hayate.js'), 'submit', inPrevious('deploy/examples/custom-program.yaml')];
-console.log(await run(process.execPath, submit));
-await waitForSuccess('custom-program');
+/** Changes the operator's version, and checks that every worker pod stays. */
+async function changeOperator(version: string, change: () => Promise<unknown>): Promise<void> {
+  const uids = await ofPods(workers, 'metadata.uid');
+  await change();
+  const isChanged = (image: string) => image === `${registry}/hayate-operator:${version}`;
+  while (!(await imagesOf('app.kubernetes.io/component=operator')).every(isChanged)) await sleep(500);
+  await advances('running');
+  assert.deepEqual(await ofPods(workers, 'metadata.uid'), uids);
+}
+
+/**
+ * Lets the jobs of {@link startJobs} train, and kills a worker of each. Only that worker's pod may be replaced.
+ * @param versions the version of the image that each job must end with
+ * @returns the digests of the jobs' weights
+ */
+async function killAndFinish(versions: Record<'running' | 'half' | 'suspended', string>): Promise<unknown[]> {
+  await kubectl('delete', 'quota', 'pods');
+  await patchJob('suspended', { spec: { suspend: false } });
+  const attempts = { running: 1, suspended: 2, half: 1 };
+  for (const [name, attempt] of Object.entries(attempts)) {
+    await advances(name);
+    await killContainer(`${name}-w1-a${attempt}`);
+  }
+  await onNode('touch /var/checkpoints/hurry');
+  const digests = [];
+  for (const name of ['running', 'half', 'suspended'] as const) {
+    const { restarts, failures, progress } = await waitForSuccess(name);
+    const [selector, attempt] = [`hayate.dev/job=${name}`, attempts[name]];
+    const images = await imagesOf(selector);
+    log(`${name}: ${JSON.stringify({ restarts, images, weights: progress?.weightsDigest })}`);
+    const pods = [`${name}-w0-a${attempt}`, `${name}-w1-a${attempt + 1}`];
+    assert.deepEqual(await ofPods(selector, 'metadata.name'), pods, JSON.stringify(failures));
+    assert.deepEqual(images, Array(2).fill(`${registry}/hayate-worker:${versions[name]}`));
+    assert.deepEqual([restarts?.counted, restarts?.uncounted], [1, undefined]);
+    assert.match(await kubectl('logs', pods[1]!), new RegExp(`from step [1-9][0-9]* to ${steps}`));
+    digests.push(progress?.weightsDigest);
+  }
+  assert.match(await kubectl('logs', 'suspended-w0-a2'), /from step [1-9]/);
+  assert.doesNotMatch(await kubectl('logs', 'suspended-w0-a2'), /from step 0 /);
+  return digests;
+}
+
+/** The operator's advice for an old CRD must also work if Helm has installed that CRD. */
+async function checkAdviceForOldCrd(): Promise<void> {
+  const crd = path.resolve(import.meta.dirname, '../../../crds/trainingjob.yaml');
+  await kubectl('apply', '--server-side', '--force-conflicts', '--dry-run=server', '-f', crd);
+}
+
+async function main(): Promise<void> {
+  log(`releasing this checkout as ${current} and ${next}`);
+  await releaseAs(current, registry);
+  await releaseAs(next, registry, newCheckpointFormat);
+  await apply(restrictedNamespace('default'), restrictedNamespace(operatorNamespace));
+  await createCheckpointVolume();
+  const data = { 'small.ts': readFileSync(inPrevious('test/e2e/programs/small.ts'), 'utf8'), 'paced.js': paced };
+  await apply({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'programs', namespace: 'default' }, data });
+
+  log(`starting jobs under ${previous}`);
+  await helm('install', 'hayate', ...chartOf(previous), `--set=images.registry=${registry},operator.replicas=1`);
+  await submit('undisturbed');
+  await startJobs();
+  await checkAdviceForOldCrd();
+  log(`upgrading to ${current}`);
+  await changeOperator(current, () => upgradeTo(current));
+  log('killing workers');
+  const upgraded = await killAndFinish({ running: previous, half: previous, suspended: current });
+  const { attempt, failures, progress } = await waitForSuccess('undisturbed');
+  assert.deepEqual([attempt, failures], [1, undefined]);
+  assert.ok(progress?.weightsDigest);
+  const expected = Array(3).fill(progress.weightsDigest);
+  assert.deepEqual(upgraded, expected);
+
+  log(`submitting a job with the CLI of ${previous}`);
+  const manifest = inPrevious('deploy/examples/custom-program.yaml');
+  await run(process.execPath, [inPrevious('deploy/cli/hayate.js'), 'submit', manifest]);
+  await waitForSuccess('custom-program');
+  await kubectl('delete', 'trainingjobs', '--all', '--cascade=foreground');
+  await onNode('rm /var/checkpoints/hurry');
+
+  log(`starting jobs under ${next}`);
+  await upgradeTo(next);
+  while ((await imagesOf('app.kubernetes.io/component=operator')).length > 1) await sleep(500);
+  await startJobs();
+  log(`rolling back to ${current}`);
+  await changeOperator(current, () => helm('rollback', 'hayate'));
+  // An older CRD drops these fields.
+  await patchJob(
+    'running',
+    { status: { workerVersion: null, credentials: { statusToken: null } } },
+    '--subresource=status',
+  );
+  await jobUntil('running', (status) => status.workerVersion === next && status.credentials?.statusToken !== undefined);
+  log('killing workers');
+  assert.deepEqual(await killAndFinish({ running: next, half: next, suspended: next }), expected);
+}
+
+using _server = await startRegistry({ directory, port: Number(port) });
+try {
+  await main();
+} catch (error) {
+  await printDiagnostics();
+  throw error;
+} finally {
+  await client.close();
+}
