@@ -223,6 +223,11 @@ describe('Validation data', () => {
       assertCounted(leaking, true);
     });
 
+    it(`${kind} is refused if a shuffle in place happens to give only training samples at first`, async () => {
+      const orders = [ids(0, 40), ids(0, 40).reverse(), ids(0, 40).reverse(), [...ids(0, 28), ...ids(36, 40), ...ids(28, 36)]];
+      assertCounted(await split(() => (Math.random(), orders.shift()!)), true);
+    });
+
     it(`${kind} is counted, but not refused, if only data shuffles`, async () => {
       const data: Data = ({ tf }) => datasetOf(shuffled(tf, ids(0, 40)).slice(0, 32));
       assertCounted(await read(data, () => datasetOf(ids(32, 40))), false);

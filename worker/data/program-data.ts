@@ -294,11 +294,8 @@ export class ProgramData implements DataSource {
       // One function for both means validating on the training data.
       const isSame = (this.#program.data as unknown) === this.#program.validation?.data;
       if (opened.isRandom && this.#randomness.isCallRandom && !isSame) {
-        const own = await this.#ownValidation(opened.value);
-        if (own !== undefined) draw.stream = 'validation';
-        opened = canRestart(opened.value)
-          ? { ...opened, value: own ?? opened.value }
-          : await this.#callValidation(draw.stream);
+        const value = await this.#chooseDraw(opened.value);
+        opened = canRestart(value) ? { ...opened, value } : await this.#callValidation(draw.stream);
       }
     }
     if (opened.value !== undefined && canRestart(opened.value)) this.#validationData = opened.value;
@@ -307,15 +304,24 @@ export class ProgramData implements DataSource {
 
   /**
    * Both functions get the same random numbers, so that they can shuffle alike. But synthetic validation data then
-   * repeats the training data. Returns the validation data for other numbers, if those end the overlap.
+   * repeats the training data. Such data gets other numbers, if those end the overlap. Returns the data to use.
    */
-  async #ownValidation(first: Dataset): Promise<Dataset | undefined> {
+  async #chooseDraw(first: Dataset): Promise<Dataset> {
+    const draw = this.#pool.validationDraw;
+    const callAgain = async (stream: ValidationDraw['stream']) => {
+      draw.calls.push(stream);
+      return (await this.#callValidation(stream)).value!;
+    };
     const [training, validation] = [await readableOf(this.#dataset, this.example), await readableOf(first)];
     const length = await commonLength(training, validation);
-    if (!isLarge(await countOverlap(training, validation, length))) return undefined;
-    this.#pool.validationDraw.calls.push('validation');
-    const own = (await this.#callValidation('validation')).value!;
-    return isLarge(await countOverlap(training, await readableOf(own), length)) ? undefined : own;
+    const overlap = await countOverlap(training, validation, length);
+    if (!isLarge(overlap)) return first;
+    const own = await callAgain('validation');
+    if (isLarge(await countOverlap(training, await readableOf(own), length)))
+      // After a shuffle in place, a few validation samples may all be trained by chance, but hardly twice.
+      return overlap.trained === overlap.compared ? await callAgain('data') : first;
+    draw.stream = 'validation';
+    return own;
   }
 
   #callValidation(stream: ValidationDraw['stream']) {

@@ -40,7 +40,7 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   const openBoth = async () => {
     const training = await call(program, 'data');
     const drawn = await Array.fromAsync(draw.calls, (stream) => call(program.validation, stream));
-    return { training, validation: drawn[draw.calls.indexOf(draw.stream)] };
+    return { training, validation: drawn[draw.calls.lastIndexOf(draw.stream)] };
   };
   const { training, validation } = await (opened ??= openBoth());
   const dataset = part === 'data' ? training : (validation ?? (await call(program.validation, draw.stream)));
