@@ -14,7 +14,7 @@ import { formerNames } from './named-weights.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
 import { type LoadingRules, type SavedModel, type StateTensor, weightNaming } from './saved-model.ts';
-import { deduplicateLayerNames, matchesPattern, uniqueName } from './weight-names.ts';
+import { deduplicateLayerNames, givenNames, matchesPattern, uniqueName } from './weight-names.ts';
 
 export interface DescribedModel {
   model: SavedModel;
@@ -54,7 +54,10 @@ export function describeModel<P>(
   if (pretrained && initialWeightsSource(program, parameters, { pretrained }) !== pretrained.source?.name)
     pretrained = withNewWeights(pretrained);
   pretrained &&= withProblemTypeOf(program.loss, pretrained);
-  const loading = loadingRules(tree, originOf, program.randomWeights ?? []);
+  const loading = {
+    ...loadingRules(tree, originOf, program.randomWeights ?? []),
+    givenNames: givenNames({ topology, weights }),
+  };
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));
     return {
@@ -89,7 +92,11 @@ function uniqueWeightNames({ members }: LayerTree, topology: object): string[] {
   return [...taken];
 }
 
-function loadingRules(tree: LayerTree, originOf: OriginOf, randomWeights: readonly string[]): LoadingRules {
+function loadingRules(
+  tree: LayerTree,
+  originOf: OriginOf,
+  randomWeights: readonly string[],
+): Omit<LoadingRules, 'givenNames'> {
   const nameOf = ({ variable }: PlacedWeight) => originOf(variable).name;
   const former = formerNames(tree);
   const isOwnState = ({ layer, isTrainable, isFrozen }: PlacedWeight) => isCustom(layer) && !isTrainable && !isFrozen;

@@ -1,3 +1,5 @@
+import type { SavedModel } from './saved-model.ts';
+
 interface NamedLayer {
   name: string;
   className: string;
@@ -9,7 +11,8 @@ export const referenceName = (name: string) => `reference/${name}`;
 /**
  * Returns the prefix of each layer's weight names. If the program named a layer, that name is the prefix. Generated
  * names such as `dense_Dense7` depend on what else the process has built. They are therefore renumbered per model: the
- * second dense layer becomes `dense2`.
+ * second dense layer becomes `dense2`. Stored files also number a name that only ends in the class, such as
+ * `userEmbedding`. See {@link givenNames}.
  */
 export function prefixesOf(layers: readonly NamedLayer[]): string[] {
   const counts = new Map<string, number>();
@@ -21,6 +24,9 @@ export function prefixesOf(layers: readonly NamedLayer[]): string[] {
     return isGenerated ? `${kind}${number}` : name;
   });
 }
+
+const isGeneratedName = ({ name, className }: NamedLayer) =>
+  /\d$/.test(name) && name.replace(/\d+$/, '').endsWith(`_${className}`);
 
 /** Appends `_2`, `_3`, … if `name` is taken. For example, both LSTMs of a bidirectional layer have a `kernel`. */
 export function uniqueName(name: string, taken: { has: (name: string) => boolean }): string {
@@ -35,13 +41,22 @@ export function matchesPattern(pattern: string, name: string): boolean {
   return new RegExp(`^${literals.join('.*')}$`).test(name);
 }
 
-/** Translates the weight names of a model.json, given in file order, to Hayate's names. */
-export function canonicalWeightNames(topology: unknown, names: readonly string[]): string[] {
-  return placeWeights(topology, names).map(({ name }) => name);
+/**
+ * Maps the name of each weight whose layer is numbered although the program has named it, such as
+ * `embedding1/embeddings`, to the name that the program has given, such as `userEmbedding/embeddings`.
+ */
+export function givenNames({ topology, weights }: Pick<SavedModel, 'topology' | 'weights'>): Record<string, string> {
+  const placed = placeWeights(
+    topology,
+    weights.map(({ layersName }) => layersName),
+  );
+  return Object.fromEntries(placed.flatMap(({ givenName }, at) => (givenName ? [[weights[at]!.name, givenName]] : [])));
 }
 
 export interface PlacedName {
   name: string;
+  /** See {@link givenNames}. */
+  givenName: string | undefined;
   /** Whether the weight is of a model inside a wrapper. Its name then does not depend on the file's order. */
   isWrapped: boolean;
   /** Whether the weight is of a recurrent layer whose gates use the sigmoid. */
@@ -66,14 +81,23 @@ export function placeWeights(topology: unknown, names: readonly string[]): Place
       .flatMap((_, first) => parts.slice(first).map((_part, left) => parts.slice(first, -1 - left).join('/')))
       .find((part) => places.has(part));
     const { owner, position = 0, hasSigmoidGates = false } = (layer !== undefined && places.get(layer)) || {};
-    return { at, position, hasSigmoidGates, given: owner === undefined ? name : `${prefixes[owner]}/${parts.at(-1)}` };
+    return {
+      at,
+      owner,
+      position,
+      hasSigmoidGates,
+      given: owner === undefined ? name : `${prefixes[owner]}/${parts.at(-1)}`,
+    };
   });
   const taken = new Set<string>();
   const placed: PlacedName[] = [];
-  for (const { at, position, hasSigmoidGates, given } of found.sort((a, b) => a.position - b.position)) {
+  for (const { at, owner = -1, position, hasSigmoidGates, given } of found.sort((a, b) => a.position - b.position)) {
     const name = uniqueName(given, taken);
     taken.add(name);
-    placed[at] = { name, isWrapped: position > 0, hasSigmoidGates };
+    const layer = layers[owner];
+    const isGiven = layer && layer.name !== prefixes[owner] && !isGeneratedName(layer);
+    const givenName = isGiven ? layer.name + name.slice(prefixes[owner]!.length) : undefined;
+    placed[at] = { name, givenName, isWrapped: position > 0, hasSigmoidGates };
   }
   return placed;
 }

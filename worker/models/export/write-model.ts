@@ -2,6 +2,7 @@ import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
+import { givenNames } from '../../graph/weight-names.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import {
   type Content,
@@ -179,7 +180,10 @@ export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?:
     .flatMap(({ name }) => tensors.get(name) ?? [])
     .map((tensor) => ({ ...tensor, isTrained: !frozen?.has(tensor.name) }));
   const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
-  const naming = layers.weightNaming && { weightNaming: String(layers.weightNaming) };
+  const naming = layers.weightNaming && {
+    weightNaming: String(layers.weightNaming),
+    givenNames: JSON.stringify(givenNames(layers)),
+  };
   const metadata = { format: 'hayate', ...naming, ...Object.fromEntries(entries) };
   return safetensorsFile('model.safetensors', weights, metadata, options);
 }

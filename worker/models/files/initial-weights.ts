@@ -33,10 +33,7 @@ export function matchWeights(
   rules?: LoadingRules,
 ): WeightMatch {
   const given = withRecurrentKernels(file);
-  const aliased = given.flatMap((tensor) =>
-    'layersName' in tensor && tensor.layersName ? [[tensor.layersName, tensor] as const] : [],
-  );
-  const byName = new Map([...aliased, ...given.map((tensor) => [tensor.name, tensor] as const)]);
+  const find = weightFinder(given, rules?.givenNames ?? {});
   const matched: string[] = [];
   const missing: string[] = [];
   const missingFrozen: string[] = [];
@@ -47,7 +44,7 @@ export function matchWeights(
   const frozenNames = new Set(frozen.map(({ name }) => name));
   for (const { name, layersName } of weights) {
     const shape = shapes.get(name) ?? [];
-    const found = byName.get(name) ?? byName.get(layersName) ?? pytorchWeight(name, shape, byName);
+    const found = find(name, layersName, shape);
     if (found !== undefined) used.add(found.name);
     if (found?.shape.join() === shape.join()) {
       sources.set(name, { ...found, name });
@@ -59,7 +56,7 @@ export function matchWeights(
     missing.push(label);
     if (frozenNames.has(name)) missingFrozen.push(label);
   }
-  const unused = given.filter((tensor) => !used.has(tensor.name)).map(({ name }) => name);
+  const unused = given.filter((tensor) => !used.has(tensor.name)).map((tensor) => givenNameOf(tensor) ?? tensor.name);
   const result = { sources, matched, missing, missingFrozen, unused };
   if (matched.length === 0) {
     const theirs = unused.length === 0 ? '' : `, the file ${listNames(unused)}; give your layers the names in the file`;
@@ -75,6 +72,28 @@ export function matchWeights(
   );
   rejectOtherGates(sources, rules);
   return { ...result, missingFrozen: [] };
+}
+
+const givenNameOf = (tensor: SourceTensor) => ('givenName' in tensor ? tensor.givenName : undefined);
+
+/** A name that a program has given decides. The position of a layer decides only if no such name contradicts it. */
+function weightFinder(file: readonly SourceTensor[], givenNames: LoadingRules['givenNames']) {
+  const keyedBy = (nameOf: (tensor: SourceTensor) => string | undefined) =>
+    file.flatMap((tensor) => (nameOf(tensor) ? [[nameOf(tensor)!, tensor] as const] : []));
+  const byName = new Map([
+    ...keyedBy((tensor) => ('layersName' in tensor ? tensor.layersName : undefined)),
+    ...keyedBy(givenNameOf),
+    ...keyedBy(({ name }) => name),
+  ]);
+  const ownNames = new Set(Object.values(givenNames));
+  return (name: string, layersName: string, shape: readonly number[]) => {
+    const own = givenNames[name];
+    const named = own === undefined ? undefined : (byName.get(own) ?? pytorchWeight(own, shape, byName));
+    if (named !== undefined) return named;
+    const found = byName.get(name) ?? byName.get(layersName) ?? pytorchWeight(name, shape, byName);
+    const theirs = found && givenNameOf(found);
+    return theirs !== undefined && (own !== undefined || ownNames.has(theirs)) ? undefined : found;
+  };
 }
 
 function rejectRandomFrozen(names: readonly string[], { missingFrozen, unused }: WeightMatch): void {

@@ -10,7 +10,7 @@ import { allocateState } from '../../checkpoint/state-buffer.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { weightOrigins } from '../../graph/named-weights.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
-import { canonicalWeightNames } from '../../graph/weight-names.ts';
+import { placeWeights } from '../../graph/weight-names.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { layerTree } from '../../layers/layer-tree.ts';
 import { initialize } from '../../rank/compute/initialize.ts';
@@ -64,10 +64,10 @@ describe('initial weights', () => {
 
   it('lose the model name prefix that Keras 3 adds', () => {
     const topology = { model_config: { class_name: 'Sequential', config: { layers: [layer('Dense', 'head')] } } };
-    assert.deepEqual(canonicalWeightNames(topology, ['sequential/head/kernel', 'head/bias']), [
-      'head/kernel',
-      'head/bias',
-    ]);
+    assert.deepEqual(
+      placeWeights(topology, ['sequential/head/kernel', 'head/bias']).map(({ name }) => name),
+      ['head/kernel', 'head/bias'],
+    );
   });
 
   it('are resolved relative to the program, not the working directory', async () => {
@@ -132,7 +132,9 @@ describe('initial weights', () => {
   it('are read with range requests, and only on demand', async () => {
     const content = await readFile(path.join(folder, 'model.safetensors'));
     let maxEnd = 0;
-    await using server = createServer(({ headers }, response) => {
+    await using server = createServer(({ headers, url }, response) => {
+      // A presigned URL gives no access to the model.json beside the file.
+      if (url !== '/m.safetensors') return void response.writeHead(403).end();
       const [first, last] = headers.range!.match(/\d+/g)!.map(Number) as [number, number];
       maxEnd = Math.max(maxEnd, last + 1);
       response.writeHead(206, { 'content-range': `bytes ${first}-${last}/${content.length}` });

@@ -13,8 +13,8 @@ import { widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
-import type { TensorSpec } from '../../graph/saved-model.ts';
-import { placeWeights } from '../../graph/weight-names.ts';
+import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
+import { givenNames, placeWeights } from '../../graph/weight-names.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { resolveLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -163,10 +163,11 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   );
   const hasFormerNames = generatedBy === 'Hayate' && weightNaming === undefined;
   return found.map((tensor, at) => {
-    const { name, isWrapped, hasSigmoidGates } = placed[at]!;
+    const { name, givenName, isWrapped, hasSigmoidGates } = placed[at]!;
     return {
       ...tensor,
       name,
+      ...(givenName && { givenName }),
       ...(isWrapped && { layersName: tensor.name }),
       ...(hasFormerNames && !isWrapped && { hasFormerName: true }),
       ...(hasSigmoidGates && { hasSigmoidGates }),
@@ -174,16 +175,19 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   });
 }
 
-/** Reads the model.json that Hayate 0.7 has exported beside a model.safetensors, in the same order. */
-async function formerModelBeside(files: ModelFiles, tensors: readonly TensorSpec[]) {
-  if (!tensors.some(({ name }) => name.endsWith('_2'))) return undefined;
+/** Reads the model.json that Hayate has exported beside a model.safetensors, in the same order. */
+async function modelBeside(files: ModelFiles, tensors: readonly TensorSpec[], naming: unknown) {
+  // Only a name with a number can stand for another name.
+  if (!tensors.some(({ name }) => /\d\/|_2$/.test(name))) return undefined;
   const json = await readManifest(files, files.sibling('model.json')).catch((error: unknown) => {
     if (error instanceof StorageError && error.code !== 'unusable') throw error;
   });
-  const { modelTopology: topology, weightsManifest = [], weightNaming } = modelJson.safeParse(json).data ?? {};
+  const { modelTopology, weightsManifest = [], weightNaming } = modelJson.safeParse(json).data ?? {};
   const listed = weightsManifest.flatMap(({ weights }) => weights);
   const shapesOf = (specs: readonly TensorSpec[]) => JSON.stringify(specs.map(({ shape }) => shape));
-  if (weightNaming !== undefined || shapesOf(listed) !== shapesOf(tensors)) return undefined;
+  if ((weightNaming === undefined) !== (naming === undefined) || shapesOf(listed) !== shapesOf(tensors))
+    return undefined;
+  const topology = modelTopology as SavedModel['topology'];
   return { topology, weights: tensors.map(({ name }, at) => ({ name, layersName: listed[at]!.name })) };
 }
 
@@ -221,14 +225,25 @@ export async function parseSafetensors(
   return { header, metadata, tensors };
 }
 
+function withGivenNames(tensors: readonly StreamedTensor[], names: Record<string, string> = {}): StreamedTensor[] {
+  return tensors.map((tensor) =>
+    Object.hasOwn(names, tensor.name) ? { ...tensor, givenName: names[tensor.name]! } : tensor,
+  );
+}
+
 async function openSafetensors(files: ModelFiles, location: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
   const file = await files.open(location);
   const { header, metadata, tensors } = await parseSafetensors(file, basename(location));
   const checkpoint = decodeLayout(header);
   if ('isOtherFormat' in checkpoint) throw new Error(checkpoint.reason);
-  const { format, weightNaming } = (metadata ?? {}) as { format?: unknown; weightNaming?: unknown };
-  if (format === 'hayate' && weightNaming === undefined)
-    return withCurrentNames(tensors, await formerModelBeside(files, tensors));
+  const { format, weightNaming, givenNames: listed } = (metadata ?? {}) as Record<string, string | undefined>;
+  if (format === 'hayate') {
+    if (listed !== undefined)
+      return withGivenNames(tensors, z.record(z.string(), z.string()).parse(parseBoundedJson(listed)));
+    const model = await modelBeside(files, tensors, weightNaming);
+    const named = withGivenNames(tensors, model && givenNames(model));
+    return weightNaming === undefined ? withCurrentNames(named, model) : named;
+  }
   // Skip integer tensors. In a PyTorch state dict they are counters and indices, and not weights.
   if (!checkpoint.ok) return tensors.filter(({ dtype }) => isFloatType(dtype));
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
@@ -239,8 +254,12 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   // A checkpoint can name the folder of its base model. If the checkpoint comes from a URL, do not open that folder.
   // Otherwise the server could make the job read any folder.
   const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
-  const own = withoutSlots(stored).map((tensor) => streamed(location, tensor));
-  const named = isOfFormat1(checkpoint.value) ? withCurrentNames(own, checkpoint.value.model) : own;
+  const { model } = checkpoint.value;
+  const own = withGivenNames(
+    withoutSlots(stored).map((tensor) => streamed(location, tensor)),
+    model && givenNames(model),
+  );
+  const named = isOfFormat1(checkpoint.value) ? withCurrentNames(own, model) : own;
   return [...named, ...(base?.tensors ?? [])];
 }
 

@@ -25,6 +25,8 @@ export interface StreamedTensor extends TensorSpec {
   ranges?: (() => ElementRange[]) | undefined;
   /** The name in model.json, if Hayate's name is that of a wrapper around the weight's layer. */
   layersName?: string;
+  /** The name that the program has given, if `name` has a number in its place. See `givenNames`. */
+  givenName?: string;
   /** Set if Hayate 0.7 has named the weight, and its current name is not known. See former-names.ts. */
   hasFormerName?: true;
   /** Set for a weight of a recurrent layer that was trained with sigmoid gates. */
