@@ -224,7 +224,12 @@ describe('Validation data', () => {
     });
 
     it(`${kind} is refused if a shuffle in place happens to give only training samples at first`, async () => {
-      const orders = [ids(0, 40), ids(0, 40).reverse(), ids(0, 40).reverse(), [...ids(0, 28), ...ids(36, 40), ...ids(28, 36)]];
+      const orders = [
+        ids(0, 40),
+        ids(0, 40).reverse(),
+        ids(0, 40).reverse(),
+        [...ids(0, 28), ...ids(36, 40), ...ids(28, 36)],
+      ];
       assertCounted(await split(() => (Math.random(), orders.shift()!)), true);
     });
 

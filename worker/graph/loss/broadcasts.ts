@@ -38,7 +38,16 @@ function broadcastOf(a: Shape, b: Shape, origin: () => Error): Broadcast[] {
 export function watchBroadcasts(recording: Recording, found: Broadcast[]): Disposable {
   const engine = tf.engine() as unknown as KernelRunner;
   const runKernel = engine.runKernel.bind(engine);
+  const expanded = new WeakSet<object>();
+  // `a.expandDims(1).sub(b)` compares all pairs of embeddings. One-hot labels of shape [n, 1, k] would do so by accident.
+  const comparesPairs = (longer: Tensor, { rank, shape }: Tensor) =>
+    expanded.has(longer) &&
+    rank > 1 &&
+    longer.shape[1] === 1 &&
+    shape.at(-1)! > 1 &&
+    shape.at(-1) === longer.shape.at(-1);
   const note = (a: Tensor, b: Tensor) => {
+    if (a.rank > b.rank ? comparesPairs(a, b) : comparesPairs(b, a)) return;
     if (a.rank === b.rank || haveSameValues(recording, recording.valueOf(a), recording.valueOf(b))) return;
     found.push(...broadcastOf(a.shape, b.shape, () => new Error('broadcast here')));
   };
@@ -58,7 +67,9 @@ export function watchBroadcasts(recording: Recording, found: Broadcast[]): Dispo
     runKernel(kernel, inputs, attrs) {
       if (elementwiseKernels.has(kernel)) note(inputs['a']!, inputs['b']!);
       else if (inputs['x'] !== undefined) noteOperandOfWhere(inputs['x']);
-      return runKernel(kernel, inputs, attrs);
+      const result = runKernel(kernel, inputs, attrs) as Tensor;
+      if (kernel === 'ExpandDims' || (kernel === 'Reshape' && result.rank > inputs['x']!.rank)) expanded.add(result);
+      return result;
     },
   });
 }
@@ -125,9 +136,6 @@ function rejectMisaligned(what: string, shorter: BatchShape, longer: BatchShape,
   const isBatch = (size: number | string | undefined) => typeof size === 'string';
   const missing = longer.length - shorter.length;
   if (!isBatch(shorter[0]) || !isBatch(longer[0]) || isBatch(longer[missing])) return;
-  const width = shorter.at(-1);
-  // `a.expandDims(1).sub(b)` compares all pairs of two matrices of embeddings.
-  if (longer[missing] === 1 && typeof width === 'number' && width > 1 && width === longer.at(-1)) return;
   const text = (shape: BatchShape) => `[${shape.join(', ')}]`;
   const ones: number[] = Array(missing).fill(1);
   // The new axes go where the other operand has axes that this one lacks.

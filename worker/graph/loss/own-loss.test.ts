@@ -117,6 +117,18 @@ describe('A custom loss or metric', () => {
     await assert.rejects(measure({ ...regression, loss }), /shape \[n, 1\] against one of shape \[n, 1, 1\]/);
   });
 
+  it('may not compare all pairs through an axis that it has not added', async () => {
+    const loss: LossFunction = (tf, y, p, _weight) => {
+      const labels = tf.cast(tf.slice(y, [0, 0], [-1, 1]), 'int32');
+      return tf.mean(tf.mul(tf.oneHot(labels, 2, 1, 0, 'float32'), p));
+    };
+    const outputs = [0, 1, 1].map((value) => [value, value]);
+    await assert.rejects(
+      measure({ outputs, y: outputs.flat(), loss }),
+      /shape \[n, 2\] against one of shape \[n, 1, 2\]/,
+    );
+  });
+
   // The mean of the squared differences of all nine pairs of 1, 2 and 3.
   const pairwise: Record<string, LossFunction> = {
     'a column against a row': (tf, y, p, _weight) =>
