@@ -120,6 +120,14 @@ describe('fine-tuning methods', function () {
         assertClose([...chunked.losses, marginOf(chunked.result)], [...losses, margin]);
       });
 
+    it("has TRL's losses and margin with rows in chunks, groups of heads and replays @native @slow", async () => {
+      const { rows, losses, margin } = reference.dpo['texts']!;
+      const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
+      const lastResorts = { rowChunks: 4, headGroups: 2, replay: 1, recomputation: 7 };
+      const chunked = await train('xla', undefined, { ...lastResorts, lossChunks: 2, forwardSegments: 8 });
+      assertClose([...chunked.losses, marginOf(chunked.result)], [...losses, margin]);
+    });
+
     it('chunks the heads of both models, with and without LoRA on the head @integration', async () => {
       for (const lora of [undefined, {}, { targetModules: ['q_proj', 'lm_head'] }]) {
         const { start: startOn } = await open('dpo', 'llama3', pairs, { lora });

@@ -6,14 +6,15 @@ import { formatCount } from '../format.ts';
 import type { ShorterLength } from '../graph/example.ts';
 import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
 import { smallestWorldSize } from './budget/fewest-ranks.ts';
+import { usesLastResorts } from './budget/last-resorts.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
 import { maxForwardSegments } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
+import { longestSequence, sequenceLengthOf, withSequenceLength } from './longest-sequence.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
 import { workingShards } from './planned-sharding.ts';
-import { Planner } from './planner.ts';
-import { stepWork } from './step-work.ts';
+import type { Planner } from './planner.ts';
 import { timeOfUpdate } from './update-operations.ts';
 
 /* Estimates the memory and speed that a job would have with a different world size or other settings. */
@@ -27,7 +28,8 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const { sharding = 'Auto' } = request;
   if (target.compiler === undefined || sharding === 'None') return undefined;
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
-  const smallest = (await search.smallest()).strategy;
+  const chosen = await search.choose(budgetBytes);
+  const smallest = (await search.smallest(usesLastResorts(chosen.strategy))).strategy;
   // Split the forward pass into as many segments as possible. If the model has repeated layers, keep the current number
   // of segments, because the segments are already short.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
@@ -70,7 +72,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate, minPods = 1
     if (other === undefined) continue;
     const fastest = await other.search.choose(Infinity);
     if (updateSeconds(fastest) > secondsToBeat) continue;
-    const candidate = await other.search.choose(other.machine.deviceBytes);
+    const candidate = await other.search.choose(other.machine.deviceBytes, usesLastResorts(chosen.strategy));
     const updates = await other.estimator.updates(candidate.strategy);
     const seconds = updateSeconds(timeOfUpdate(updates, other.machine, other.request.order));
     if (canRun(candidate, other.machine) && seconds < secondsToBeat)
@@ -83,7 +85,8 @@ export async function fewerPods(planner: Planner, chosen: Candidate, minPods = 1
 export async function withInt4(planner: Planner, chosen: Candidate): Promise<Candidate | undefined> {
   const { request, target, machine } = planner;
   if (target.compiler === undefined || request.quantizedBits === 4) return undefined;
-  const candidate = await planner.with({ quantizedBits: 4, sharding: 'Auto' }).search.choose(machine.deviceBytes);
+  const { search } = planner.with({ quantizedBits: 4, sharding: 'Auto' });
+  const candidate = await search.choose(machine.deviceBytes, usesLastResorts(chosen.strategy));
   const isWorthIt = updateSeconds(chosen) > minQuantizationSpeedup * updateSeconds(candidate);
   return isWorthIt && canRun(candidate, machine) ? candidate : undefined;
 }
@@ -164,13 +167,10 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     const savedBytes = activationBytes / 2 + (isQuantized ? 0 : (2 * frozen) / shards);
     remedies.push({ advice: 'set training.precision: BFloat16', savedBytes });
   }
-  const fitting = await longestFittingLength(planner, smallest);
-  if (fitting !== undefined) {
-    const advice = `set sequenceLength: ${fitting.sequenceLength}, which cuts ${formatCount(fitting.cutRows, 'row')}`;
-    remedies.push({ advice, savedBytes: liveBytes });
-  } else if (stepWork(graph, undefined, 'float32').tokens !== undefined) {
+  const lengthAdvice = await shorterLengthAdvice(planner, smallest);
+  if (lengthAdvice !== undefined) remedies.push({ advice: lengthAdvice, savedBytes: liveBytes });
+  else if (sequenceLengthOf(planner) !== undefined)
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
-  }
   const samples = builder.microBatchSizeOf(strategy);
   if (samples > 1) {
     const advice = await microBatchAdvice(planner, strategy);
@@ -182,18 +182,24 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
   }));
 }
 
-/** Bisects the shorter lengths that a built-in program offers, and plans the job anew for each that it tries. */
-async function longestFittingLength(planner: Planner, refused: Candidate): Promise<ShorterLength | undefined> {
-  const { request, target, machine } = planner;
-  const lengths = request.example?.shorterLengths ?? [];
-  if (lengths.length === 0) return undefined;
+/** Names the longest `sequenceLength` that fits. Undefined if none is found. */
+async function shorterLengthAdvice(planner: Planner, refused: Candidate): Promise<string | undefined> {
+  const { search, machine } = planner;
   // If compiling has shown that the estimate is too low, expect the same of the shorter samples.
-  const estimated = await planner.search.choose(machine.deviceBytes);
+  const estimated = await search.choose(machine.deviceBytes);
   const budgetBytes = machine.deviceBytes * Math.min(1, estimated.deviceBytes / refused.deviceBytes);
+  const fitting = await longestFittingLength(planner, budgetBytes);
+  if (fitting !== undefined)
+    return `set sequenceLength: ${fitting.sequenceLength}, which cuts ${formatCount(fitting.cutRows, 'row')}`;
+  const longest = await longestSequence(planner, estimated, budgetBytes);
+  return longest === undefined ? undefined : `lower sequenceLength to ${longest}, about the longest that fits`;
+}
+
+/** Bisects the shorter lengths that a built-in program offers, and plans the job anew for each that it tries. */
+async function longestFittingLength(planner: Planner, budgetBytes: number): Promise<ShorterLength | undefined> {
+  const lengths = planner.request.example?.shorterLengths ?? [];
   const fits = async ({ sequenceLength }: ShorterLength) => {
-    const parameters = { ...(request.parameters as object), sequenceLength };
-    const targets = await request.program.exampleTargets?.({ parameters, batchSize: request.batchSize });
-    const shorter = await Planner.trace({ ...request, parameters, example: targets && { x: {}, ...targets } }, target);
+    const shorter = await withSequenceLength(planner, sequenceLength);
     return canRun(await shorter.search.choose(budgetBytes), { ...shorter.machine, deviceBytes: budgetBytes });
   };
   let fitting = -1;

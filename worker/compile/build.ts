@@ -249,12 +249,12 @@ function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, p
 
 /** Compiles an extra forward pass that shares the training weights, for example for a smaller validation batch. */
 export async function compileEvaluation(
-  { request, graph, gathers }: CompiledTraining,
+  { request, graph, gathers, strategy }: CompiledTraining,
   traced: EvaluationGraph,
   lossChunks: number,
 ): Promise<EvaluationPlan> {
   const target = targetOf(request.engine);
-  const ordered = orderEvaluation(traced, target, lossChunks, gathers);
+  const ordered = orderEvaluation(traced, target, { ...strategy, lossChunks }, gathers);
   await request.engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
   return ordered.plan(graph, target.bytesOf);
 }

@@ -87,7 +87,8 @@ export class Estimator {
 
   async #samplesOf(strategy: Strategy, recycling = this.#builder.request.recycling): Promise<Samples | undefined> {
     const { repeats } = this.#builder.traces.training.graph;
-    const depths = repeats && shallowDepths(repeats, strategy.forwardSegments);
+    // With replays, memory grows with the root of the depth, so the whole model is built.
+    const depths = repeats && strategy.replay === 0 ? shallowDepths(repeats, strategy.forwardSegments) : undefined;
     const canExtrapolate = depths?.every(({ periods }) => this.#builder.canFold(periods));
     const parts = canExtrapolate
       ? uniformStrategies(strategy).flatMap((uniform) =>
@@ -136,7 +137,8 @@ export class Estimator {
    */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
-    const key = JSON.stringify([periods, strategy.microBatches, strategy.lossChunks, gathering]);
+    const { microBatches, lossChunks, rowChunks, headGroups } = strategy;
+    const key = JSON.stringify([periods, microBatches, lossChunks, rowChunks, headGroups, gathering]);
     if (!this.#validationBytes.has(key)) {
       const ordered = await this.#builder.orderEvaluation(strategy, step, periods);
       this.#validationBytes.set(key, ordered?.plan(step.graph, estimatedBytes(this.#builder.target)).extraBytes ?? 0);

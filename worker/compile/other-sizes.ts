@@ -2,6 +2,7 @@ import { maxReplicas } from '@hayate/crds/workers.ts';
 import { fillsEveryRank, paddingOfStep } from '@hayate/crds/world-size.ts';
 import type { Doublings } from '../communication/schedule/advice.ts';
 import { canRun } from './budget/estimate.ts';
+import { usesLastResorts } from './budget/last-resorts.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { Planner } from './planner.ts';
 
@@ -64,5 +65,5 @@ async function fitsLargerBatch({ search, machine }: Planner, chosen: Strategy): 
   const isAllowed = search.spaces[0]!.microBatches.includes(microBatches);
   const samePlan = isAllowed ? await search.estimate({ ...chosen, microBatches }) : undefined;
   if (samePlan !== undefined && canRun(samePlan, machine)) return true;
-  return canRun(await search.choose(machine.deviceBytes), machine);
+  return canRun(await search.choose(machine.deviceBytes, usesLastResorts(chosen)), machine);
 }

@@ -139,7 +139,7 @@ export class PlanBuilder {
     if (evaluation === undefined) return undefined;
     const { evaluationGraph = evaluation.graph } = (await this.traceOf(strategy))!;
     const graph = this.#folded(evaluationGraph, periods)!;
-    return orderEvaluation({ ...evaluation, graph }, this.target, strategy.lossChunks, gathers);
+    return orderEvaluation({ ...evaluation, graph }, this.target, strategy, gathers);
   }
 
   modelUpdate(

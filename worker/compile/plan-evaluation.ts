@@ -4,13 +4,14 @@ import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planMemory, stepActions } from '../memory/plan.ts';
+import type { Chunking } from './budget/strategy.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { defaultForwardSegments, type OutlineOptions } from './segments/outline.ts';
 import { type SegmentedInference, segmentInference } from './segments/segments.ts';
 
-export interface EvaluationPlan extends EvaluationGraph {
+export interface EvaluationPlan extends EvaluationGraph, Chunking {
   /** The traced graph, with one node per kernel. In contrast, `graph` may have one node per compiled segment. */
   captured: Graph;
   schedule: Schedule;
@@ -21,7 +22,6 @@ export interface EvaluationPlan extends EvaluationGraph {
   /** The peak memory that validation needs in addition to the tensors that training keeps allocated. */
   extraBytes: number;
   batchSize: number;
-  lossChunks: number;
 }
 
 export interface OrderedEvaluation {
@@ -49,12 +49,12 @@ export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Gra
 export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,
-  lossChunks: number,
+  { lossChunks, rowChunks, headGroups }: Chunking,
   gathers: WeightGathers | undefined,
 ): OrderedEvaluation {
   const chunked = chunkLoss(captured, lossChunks) ?? captured;
   const { graph, actions, idle, borrowed }: SegmentedInference = compiler
-    ? segmentInference(chunked, outlineOptions(chunked, compiler.settings), gathers)
+    ? segmentInference(chunked, { ...outlineOptions(chunked, compiler.settings), rowChunks, headGroups }, gathers)
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
@@ -72,6 +72,8 @@ export function orderEvaluation(
       extraBytes: peak.bytes - residentBytes,
       batchSize: captured.values[captured.feeds[0]!.value]!.shape[0]!,
       lossChunks,
+      rowChunks,
+      headGroups,
     };
   };
   return { graph, plan };

@@ -35,9 +35,12 @@ export interface StepOptions {
   quantizedBits?: QuantizedBits | undefined;
   /** Whether the device multiplies in FP8. The planner sets this from its target. */
   multipliesFp8?: boolean;
-  /** Each of the next four options overrides one field of the `Strategy`. The planner chooses the unset fields. */
+  /** Each of the next seven options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
+  rowChunks?: number | undefined;
+  headGroups?: number | undefined;
+  replay?: number | undefined;
   regathered?: number | undefined;
   transposedCopies?: number | undefined;
   /** The number of micro-batches in a step. Defaults to 1. */
@@ -111,7 +114,7 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
-  const { gradientType = 'f32', quantizedBits } = options;
+  const { rowChunks, headGroups, replay, gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches > 1;
@@ -132,6 +135,9 @@ export function segmentedStep(
     recycling,
     forwardSegments,
     recomputation,
+    rowChunks,
+    headGroups,
+    replay,
     allReduce,
     sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },
     shardedWeights: sharding.weights,

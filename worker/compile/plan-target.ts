@@ -1,4 +1,5 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
+import { withBodies } from '../engine/chunked.ts';
 import { tensorBytes } from '../engine/computation.ts';
 import {
   allowancesOf,
@@ -121,10 +122,15 @@ export function memoryOptionsOf(
 
 /** The most memory that XLA needs to autotune a single matmul or convolution in `segments`. */
 export function largestAutotuningBytes(segments: readonly Node[]): number {
-  const sizes = segments.map(computationOf).flatMap(({ calls, values }) => {
-    const sizesOf = (ids: readonly number[]) => ids.map((id) => tensorBytes(values[id]!));
-    return calls.filter(isContraction).map((call) => autotuningBytesOf(sizesOf(inputsOf(call)), sizesOf(call.outputs)));
-  });
+  const sizes = segments
+    .map(computationOf)
+    .flatMap(withBodies)
+    .flatMap(({ calls, values }) => {
+      const sizesOf = (ids: readonly number[]) => ids.map((id) => tensorBytes(values[id]!));
+      return calls
+        .filter(isContraction)
+        .map((call) => autotuningBytesOf(sizesOf(inputsOf(call)), sizesOf(call.outputs)));
+    });
   return sizes.reduce((largest, bytes) => Math.max(largest, bytes), 0);
 }
 

@@ -118,7 +118,7 @@ describe('Planner', function () {
       { program: { ...program, model }, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks: { worldSize } },
       gpu,
     );
-    assert.equal((await search.smallest()).strategy.sharding, 'None');
+    assert.equal((await search.smallest(false)).strategy.sharding, 'None');
   });
 
   it('plans Hybrid like Optimizer for pods of one rank', async () => {

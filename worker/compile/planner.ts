@@ -86,7 +86,7 @@ export class Planner {
     const maySplit = request.microBatchSize === undefined && training.splitObstacle === undefined;
     const counts = microBatchCounts(request.batchSize, Math.min(samples, request.batchSize));
     const microBatches = maySplit ? counts : counts.slice(0, 1);
-    const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches }, target);
+    const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches, samples }, target);
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 

@@ -25,6 +25,7 @@ const llama1b = {
   tie_word_embeddings: true,
 };
 const llama8b = { ...llama, hidden_size: 4096, intermediate_size: 14_336, num_hidden_layers: 32 };
+const longLlama8b = { ...llama8b, max_position_embeddings: 2 ** 20 };
 const qwen3 = {
   model_type: 'qwen3',
   vocab_size: 151_936,
@@ -41,6 +42,7 @@ const qwen3Moe = { model_type: 'qwen3_moe', num_hidden_layers: 12, head_dim: 128
 const tiny = { ...qwen3, vocab_size: 64, hidden_size: 16, intermediate_size: 32, num_hidden_layers: 1, head_dim: 8 };
 const tinyMoe = { ...tiny, model_type: 'qwen3_moe', num_experts: 4, num_experts_per_tok: 2, moe_intermediate_size: 8 };
 const chats = { sequenceLength: 2048, batchSize: 4, isPacked: true };
+const oneLongSample = { batchSize: 1, isPacked: false, loraRank: 32, quantization: 'nf4' } as const;
 
 export const cases: Readonly<Record<string, Case>> = {
   'llama-1b': { config: llama1b, ...chats },
@@ -50,6 +52,8 @@ export const cases: Readonly<Record<string, Case>> = {
   'qwen3-0.6b-masked': { config: qwen3, ...chats, isMasked: true },
   'llama-1b-16k': { config: llama1b, sequenceLength: 16_384, batchSize: 1, isPacked: false },
   'llama-8b-qlora': { config: llama8b, ...chats, batchSize: 1, loraRank: 16, quantization: 'nf4' },
+  'llama-8b-80k': { config: longLlama8b, sequenceLength: 81_920, ...oneLongSample },
+  'llama-8b-384k': { config: longLlama8b, sequenceLength: 393_216, ...oneLongSample },
   'qwen3-moe-lora': { config: qwen3Moe, ...chats, loraRank: 16 },
   bert: { config: { model_type: 'bert' }, sequenceLength: 512, batchSize: 16, isPacked: false },
   tiny: { config: tiny, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },

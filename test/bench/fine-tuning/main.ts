@@ -25,6 +25,8 @@ const options = {
   /** PyTorch computes the loss with Liger's fused kernel, which needs a GPU and the Python package liger-kernel. */
   'peer-liger': { type: 'boolean', default: false },
   steps: { type: 'string', default: '10' },
+  /** Hayate's steps before those that are timed. Default: that of `bench train`. */
+  'warm-up': { type: 'string' },
   python: { type: 'string', default: 'python3' },
   json: { type: 'boolean', default: false },
 } as const;
@@ -81,7 +83,8 @@ export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options });
   const { device, precision, 'memory-budget': budget } = values;
   const steps = integerOption('steps', values.steps, 1, 1000);
-  const common = flags({ device, precision, steps });
+  const warmUp = values['warm-up'] === undefined ? [] : flags({ 'warm-up': values['warm-up'] });
+  const common = [...flags({ device, precision, steps }), ...warmUp];
   const givenBudgetBytes = budget === undefined ? undefined : bytesOption('memory-budget', budget);
   const sides = sidesOption(values.sides, unslothSides);
   const variants = peerVariants(sides, values);

@@ -183,6 +183,15 @@ function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'):
     assert.deepEqual([sharded.completions, sharded.warnings], [whole.completions, []]);
   });
 
+  it('combines with rows in chunks, groups of heads and replays @slow', async () => {
+    const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
+    const lastResorts = { rowChunks: 3, headGroups: 2, replay: 1, forwardSegments: 8 };
+    const saving = { ...step, ...lastResorts, regathered: 1, microBatchSize: 2, recomputation: 7 };
+    const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
+    for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
+    assert.deepEqual([sharded.completions, sharded.warnings], [whole.completions, []]);
+  });
+
   it('resumes from a timed checkpoint at another world size, with micro-batches and a skipped step', async () => {
     const job: Job = { ...base, program: [adamw, 0], microBatchSize: 2, updates: 4, step: { maxSkippedSteps: 1 } };
     const sharded = { ...job, ...setup, step: { ...job.step, ...step } };

@@ -93,7 +93,22 @@ const passedTests: readonly Item[] = [
 
 const fp8Tests = tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420);
 
-const claimed = [fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
+const longSequenceTests = tests('long-sequences', /^the techniques for long sequences/, 480, { minMemoryGiB: 70 });
+
+/** Times one step of a sequence that needs all three techniques, within the default budget of a smaller GPU. */
+const longSequence = (name: string, budget: string, minMemoryGiB: number, timeoutSeconds: number): Item =>
+  bench(
+    name,
+    `fine-tuning --cases ${name} --sides hayate --memory-budget ${budget} --warm-up 1 --steps 1`,
+    minMemoryGiB,
+    '',
+    {
+      imports: [],
+      timeoutSeconds,
+    },
+  );
+
+const claimed = [longSequenceTests, fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
   'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
 );
 
@@ -102,6 +117,8 @@ export const items: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
   bench('device-memory', 'device-memory', 39, '', { imports: [] }),
   // These items have failed in a report of this version, or their checks have changed.
+  longSequenceTests,
+  longSequence('llama-8b-80k', '20275Mi', 22, 900),
   fp8Tests,
   bench(
     'llama-8b-fp8',
@@ -162,6 +179,7 @@ export const items: readonly Item[] = [
     env: { TF_CPP_MIN_LOG_LEVEL: '1' },
   }),
   bench('largest', 'largest', 100),
+  longSequence('llama-8b-384k', '72806Mi', 79, 1800),
   // These items have passed with this version.
   ...passedTests,
   bench(

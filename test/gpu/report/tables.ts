@@ -20,6 +20,7 @@ interface Feature {
 export const features: Readonly<Record<string, Feature>> = {
   'training on one rank': { one: ['llama-8b-lora'] },
   'memory budget': { one: ['llama-8b-qlora'] },
+  'long sequences': { one: ['long-sequences', 'llama-8b-80k'] },
   'the prediction of GPU memory': { one: ['device-memory'] },
   'all-reduce': { one: ['collectives'], several: ['all-reduce'] },
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
@@ -270,6 +271,17 @@ const tables: Readonly<Record<string, Table>> = {
       const { ours, theirs, speedup } = fineTuningSides(figures);
       return [[item, tokensPerSecond(ours), tokensPerSecond(theirs), speedup]];
     },
+  },
+  'long-sequences': {
+    items: ['llama-8b-80k', 'llama-8b-384k'],
+    header: ['tokens', 'budget', 'allocated', 'step, s'],
+    textColumns: 0,
+    rows: (figures: FineTuning[]) =>
+      figures.map(({ tokensPerStep, plan, allocatorPeakBytes, windowSeconds }) => [
+        formatInteger(tokensPerStep),
+        ...[plan?.budgetBytes, allocatorPeakBytes].map(size),
+        windowSeconds.toFixed(1),
+      ]),
   },
   'all-reduce': {
     caption:

@@ -106,12 +106,16 @@ function describeCopies(share: number): string {
 
 export function describeCandidate({ strategy, recomputedFraction, multipliesFp8 }: Candidate): string {
   const { forwardSegments, lossChunks, microBatches, sharding, regathered, transposedCopies } = strategy;
+  const { rowChunks, headGroups, replay } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);
   return [
     ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
     ...(regathered > 0 ? [`gather ${100 * regathered} % of the weights again`] : []),
     ...(multipliesFp8 ? [describeCopies(transposedCopies)] : []),
     percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
+    ...(replay > 0 ? ['recomputation across segments'] : []),
+    ...(rowChunks > 1 ? [`rows in ${rowChunks} chunks`] : []),
+    ...(headGroups > 1 ? [`attention in ${headGroups} groups of heads`] : []),
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
     ...(forwardSegments > 1 ? [`about ${forwardSegments} forward segments`] : []),

@@ -5,6 +5,8 @@ import { ConfigurationError } from '../../errors/program-error.ts';
 import type { Graph } from '../../graph/graph.ts';
 import { blocksPerSegment } from '../../graph/partition.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
+import { rowCountOf } from '../chunks/chunk-rows.ts';
+import { headCountOf } from '../chunks/group-heads.ts';
 import type { StepOptions } from '../plan-step.ts';
 import type { PlanTarget } from '../plan-target.ts';
 import { workingShards } from '../planned-sharding.ts';
@@ -22,8 +24,16 @@ export interface SearchOptions extends Omit<StepOptions, 'sharding' | 'microBatc
   lossChunks?: number | undefined;
 }
 
-/** More chunks would save little memory and slow down compilation. */
-const maxLossChunks = 32;
+/**
+ * Each chunk of the loss is compiled, so the loss gets more than `usual` chunks only if each still has `minRows` rows.
+ * The search tries at most `max`.
+ */
+const lossChunkLimits = { usual: 32, minRows: 1024, max: 256 };
+/** Smaller chunks of rows would spend their time on reading the weights. */
+const minChunkRows = 128;
+const maxRowChunks = 256;
+/** The levels of recomputation across segments, in sixteenths. */
+const replayLevels = Array.from({ length: 17 }, (_, at) => at / 16);
 export const maxForwardSegments = 64;
 /**
  * With sharding, the forward pass is split into at least this many segments. A rank holds the unsharded weights and
@@ -55,12 +65,11 @@ export function needsXla(setting: string): ConfigurationError {
 
 export function shardingOptions(
   options: SearchOptions,
-  model: { graph: Graph; optimizer: OptimizerOptions; microBatches: readonly number[] },
+  model: { graph: Graph; optimizer: OptimizerOptions; microBatches: readonly number[]; samples: number },
   target: PlanTarget,
 ): ShardingOption[] {
   const { graph, optimizer, microBatches } = model;
   const { ranks } = options;
-  const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
   const elements = (ids: readonly { value: number }[]) =>
     ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
   const trainedBytes = 4 * elements(graph.variables.filter(({ kind }) => kind === 'trained'));
@@ -69,6 +78,11 @@ export function shardingOptions(
   const segments = defaultForwardSegments(graph, target.compiler?.settings.device ?? 'cpu', hasPeers);
   const shardings = hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const];
   const gainsFromCopies = options.multipliesFp8 && !options.onlyEvaluates && graph.nodes.some(isFp8Projection);
+  const rowsOfSample = rowCountOf(graph) / model.samples;
+  const maxLossChunks = Math.max(
+    lossChunkLimits.usual,
+    Math.min(lossChunkLimits.max, rowsOfSample / lossChunkLimits.minRows),
+  );
   return shardings.map((sharding) => {
     const shards = sharding === 'None' ? 1 : ranks!.worldSize;
     const copyShards = workingShards(sharding, ranks);
@@ -79,6 +93,7 @@ export function shardingOptions(
         recomputation: unlessFixed(options.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
         forwardSegments: unlessFixed(options.forwardSegments, segmentCounts(graph, fewestSegments)),
         lossChunks: unlessFixed(options.lossChunks, doubling(1, maxLossChunks)),
+        ...lastResortsOf(options, graph, target),
         microBatches,
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
         // A job that shards its frozen weights is short of memory, and gathers only one copy of them.
@@ -88,6 +103,21 @@ export function shardingOptions(
       stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
     };
   });
+}
+
+/** The values of the fields that last-resorts.ts changes. These work on segments, so they need XLA. */
+function lastResortsOf({ rowChunks, headGroups, replay }: SearchOptions, graph: Graph, { compiler }: PlanTarget) {
+  if (compiler === undefined) return { rowChunks: [1], headGroups: [1], replay: [0] };
+  const heads = headCountOf(graph);
+  return {
+    rowChunks: unlessFixed(rowChunks, [1, ...doubling(2, Math.min(maxRowChunks, rowCountOf(graph) / minChunkRows))]),
+    headGroups: unlessFixed(headGroups, [...doubling(1, heads - 1), Math.max(1, heads)]),
+    replay: unlessFixed(replay, replayLevels),
+  };
+}
+
+function unlessFixed<T>(fixed: T | undefined, values: T[]): T[] {
+  return fixed === undefined ? values : [fixed];
 }
 
 /**

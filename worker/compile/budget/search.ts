@@ -15,10 +15,13 @@ export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K]
  */
 export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefined>;
 
-type Dimension = Exclude<keyof Strategy, 'sharding'>;
+export type Dimension = Exclude<keyof Strategy, 'sharding'>;
+
+/** No move changes these fields. See last-resorts.ts. */
+const lastResorts: readonly Dimension[] = ['rowChunks', 'headGroups', 'replay'];
 
 /** The search accepts a change only if peak memory falls by this fraction. Smaller savings are estimation noise. */
-const minSaving = 0.005;
+export const minSaving = 0.005;
 /**
  * How many larger values of a `Strategy` field the search tries before it gives up on that field. One is not enough.
  * For example, the first increase may allocate a gradient accumulator, so that only the second increase saves memory.
@@ -49,13 +52,20 @@ export class StrategySearch {
     this.#machine = machine;
   }
 
-  /** Changes the strategy until it fits the budget or no change saves memory. Returns each candidate, fastest first. */
-  async descend(budgetBytes: number): Promise<Candidate[]> {
-    const path = [(await this.estimate(fastestStrategy(this.#space))) as Candidate];
+  /**
+   * Changes the strategy until it fits the budget or no change saves memory. Returns each candidate, fastest first.
+   * @param dimensions the fields that may change
+   */
+  async descend(
+    budgetBytes: number,
+    start = fastestStrategy(this.#space),
+    dimensions: readonly Dimension[] = this.#dimensions,
+  ): Promise<Candidate[]> {
+    const path = [(await this.estimate(start)) as Candidate];
     for (const current of path) {
       if (current.deviceBytes <= budgetBytes) break;
       const price = (next: Candidate) => addedSeconds(current, next) / (current.deviceBytes - next.deviceBytes);
-      path.push(...(await this.#moves(current)).sort((a, b) => price(a) - price(b)).slice(0, 1));
+      path.push(...(await this.#moves(current, dimensions)).sort((a, b) => price(a) - price(b)).slice(0, 1));
     }
     return path;
   }
@@ -66,42 +76,70 @@ export class StrategySearch {
     const previous = path.at(-2);
     const last = path.at(-1)!;
     if (previous === undefined || last.deviceBytes > budgetBytes) return last;
-    const machine = { ...this.#machine, deviceBytes: budgetBytes };
-    let best = last;
-    const consider = async (strategy: Strategy) => {
-      const candidate = await this.estimate(strategy);
-      if (candidate === undefined || candidate.deviceBytes > budgetBytes) return false;
-      if (isBetter(candidate, best, machine)) best = candidate;
-      return true;
-    };
     // The last change may have saved more memory than needed. Look for a faster strategy that still fits the budget.
-    for (const { strategy, deviceBytes } of await this.#moves(previous)) {
-      let low = 0;
-      let high = deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation;
-      await consider(strategy);
-      while (low < high) {
-        const middle = Math.floor((low + high) / 2);
-        if (await consider({ ...strategy, recomputation: middle / stepsPerLevel })) high = middle;
-        else low = middle + 1;
-      }
+    let best = last;
+    for (const move of await this.#moves(previous, this.#dimensions)) {
+      if (move.deviceBytes <= budgetBytes) best = await this.#withLessRecomputation(move, best, budgetBytes);
     }
-    for (const dimension of this.#dimensions) {
+    return await this.#withFasterValues(best, budgetBytes, this.#dimensions);
+  }
+
+  /** Undoes the changes of a candidate that the budget does not need, in the given fields. `start` must fit. */
+  async relax(
+    start: Candidate,
+    budgetBytes: number,
+    dimensions: readonly Dimension[] = this.#dimensions,
+  ): Promise<Candidate> {
+    const mayRecomputeLess = dimensions.includes('recomputation') && this.#space.recomputation.length > 1;
+    const best = mayRecomputeLess ? await this.#withLessRecomputation(start, start, budgetBytes) : start;
+    return await this.#withFasterValues(best, budgetBytes, dimensions);
+  }
+
+  /** Bisects the recomputation level of `start`, which fits. Returns the best of what fits and of `rival`. */
+  async #withLessRecomputation(start: Candidate, rival: Candidate, budgetBytes: number): Promise<Candidate> {
+    let best = this.#betterOf(start, rival, budgetBytes);
+    let low = 0;
+    let high = stepsPerLevel * start.strategy.recomputation;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      const candidate = await this.#ifFits({ ...start.strategy, recomputation: middle / stepsPerLevel }, budgetBytes);
+      if (candidate === undefined) low = middle + 1;
+      else [best, high] = [this.#betterOf(candidate, best, budgetBytes), middle];
+    }
+    return best;
+  }
+
+  async #withFasterValues(start: Candidate, budgetBytes: number, dimensions: readonly Dimension[]): Promise<Candidate> {
+    let best = start;
+    for (const dimension of dimensions) {
       for (const value of this.#fasterValues(best.strategy, dimension)) {
-        if (!(await consider({ ...best.strategy, [dimension]: value }))) break;
+        const candidate = await this.#ifFits({ ...best.strategy, [dimension]: value }, budgetBytes);
+        if (candidate === undefined) break;
+        best = this.#betterOf(candidate, best, budgetBytes);
       }
     }
     return best;
   }
 
+  async #ifFits(strategy: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
+    const candidate = await this.estimate(strategy);
+    return candidate !== undefined && candidate.deviceBytes <= budgetBytes ? candidate : undefined;
+  }
+
+  #betterOf(candidate: Candidate, best: Candidate, budgetBytes: number): Candidate {
+    return isBetter(candidate, best, { ...this.#machine, deviceBytes: budgetBytes }) ? candidate : best;
+  }
+
   /** The possible moves from `current`: for each field of the strategy, the smallest change that saves memory. */
-  async #moves(current: Candidate): Promise<Candidate[]> {
+  async #moves(current: Candidate, dimensions: readonly Dimension[]): Promise<Candidate[]> {
     const moves: (Candidate | undefined)[] = [];
-    for (const dimension of this.#dimensions) {
+    for (const dimension of dimensions.filter((name) => !lastResorts.includes(name))) {
       const direction = dimension === 'transposedCopies' ? -1 : 1;
       moves.push(await this.#move(current, dimension, this.#valuesFrom(current.strategy, dimension, direction)));
     }
     const [fewerSegments = Infinity] = this.#valuesFrom(current.strategy, 'forwardSegments', -1);
-    if (current.strategy.recomputation > 0 && fewerSegments < this.#space.forwardSegments[0]!)
+    const mayCoarsen = dimensions.includes('forwardSegments') && current.strategy.recomputation > 0;
+    if (mayCoarsen && fewerSegments < this.#space.forwardSegments[0]!)
       moves.push(await this.#move(current, 'forwardSegments', [fewerSegments]));
     return moves.filter((move) => move !== undefined);
   }

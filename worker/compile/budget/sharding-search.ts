@@ -1,5 +1,6 @@
 import type { Machine } from '../machine.ts';
-import { type Candidate, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
+import { type Candidate, canRun, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
+import { usesLastResorts, withLastResorts } from './last-resorts.ts';
 import { type EstimateStrategy, fastestStrategy, type SearchSpace, StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
@@ -9,6 +10,8 @@ export interface ShardingOption {
   /** The bytes of a rank's weights and optimizer state. No plan with this sharding can need less. */
   stateBytes: number;
 }
+
+type SearchedOption = ShardingOption & { search: StrategySearch };
 
 export interface CostModel {
   estimate: EstimateStrategy;
@@ -22,7 +25,7 @@ const headroomShare = 0.1;
 /** Runs a separate search for each kind of sharding, because each kind has its own best ways to save memory. */
 export class ShardingSearch {
   readonly spaces: readonly SearchSpace[];
-  readonly #options: readonly (ShardingOption & { search: StrategySearch })[];
+  readonly #options: readonly SearchedOption[];
   readonly #costs: CostModel;
   readonly #machine: Machine;
 
@@ -47,13 +50,17 @@ export class ShardingSearch {
    * Returns the best candidate within the memory budget (see {@link isBetter}). If no candidate fits, returns the
    * candidate with the least memory. On a GPU, memory use may exceed the prediction. So if an equally fast candidate
    * leaves `headroomShare` of the budget free, that candidate is preferred.
+   * @param mayUseLastResorts whether to go on if nothing else can run, which takes longer. See last-resorts.ts.
    */
-  async choose(budgetBytes: number): Promise<Candidate> {
-    const best = await this.#bestWithin(budgetBytes, () => true);
-    if (best === undefined) return await this.smallest();
+  async choose(budgetBytes: number, mayUseLastResorts = true): Promise<Candidate> {
+    let best = await this.#bestWithin(budgetBytes, false, () => true);
+    const isRunnable = best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
+    if (mayUseLastResorts && !isRunnable) best = await this.#bestWithin(budgetBytes, true, () => true);
+    if (best === undefined) return await this.smallest(mayUseLastResorts);
     const roomyBytes = (1 - headroomShare) * budgetBytes;
     if (this.#machine.device === 'cpu' || best.deviceBytes <= roomyBytes) return best;
-    const roomy = await this.#bestWithin(roomyBytes, (candidate) => !this.#hasDrawback(candidate, best));
+    const isAllowed = (candidate: Candidate) => !this.#hasDrawback(candidate, best);
+    const roomy = await this.#bestWithin(roomyBytes, usesLastResorts(best.strategy), isAllowed);
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
   }
 
@@ -78,20 +85,25 @@ export class ShardingSearch {
     return fastSeconds <= timeResolution * (await this.#costs.secondsOnFastNetwork(best.strategy));
   }
 
-  async #bestWithin(budgetBytes: number, isAllowed: (candidate: Candidate) => boolean): Promise<Candidate | undefined> {
+  async #bestWithin(
+    budgetBytes: number,
+    mayUseLastResorts: boolean,
+    isAllowed: (candidate: Candidate) => boolean,
+  ): Promise<Candidate | undefined> {
     const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best: Candidate | undefined;
     const improves = (candidate: Candidate) =>
       candidate.deviceBytes <= budgetBytes &&
       isAllowed(candidate) &&
       (best === undefined || isBetter(candidate, best, machine));
-    for (const { search, stateBytes } of this.#options) {
+    for (const option of this.#options) {
+      const { search, stateBytes } = option;
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
       // Saving memory never makes a plan faster. So skip this sharding if its fastest strategy cannot beat `best`.
       const bestCase = { ...fastest, deviceBytes: 0 };
       if (improves(bestCase)) {
-        const candidate = await search.choose(budgetBytes);
+        const candidate = await chooseOf(option, budgetBytes, mayUseLastResorts);
         if (improves(candidate)) best = candidate;
       }
       // Stop if this kind of sharding fits even with its fastest strategy. More sharding would only add all-gathers.
@@ -100,19 +112,19 @@ export class ShardingSearch {
     return best;
   }
 
-  async smallest(): Promise<Candidate> {
+  async smallest(mayUseLastResorts: boolean): Promise<Candidate> {
     let smallest: Candidate | undefined;
-    for (const { search, stateBytes } of this.#options.toReversed()) {
-      if (smallest !== undefined && stateBytes >= smallest.deviceBytes) continue;
-      const candidate = await search.choose(0);
+    for (const option of this.#options.toReversed()) {
+      if (smallest !== undefined && option.stateBytes >= smallest.deviceBytes) continue;
+      const candidate = await chooseOf(option, 0, mayUseLastResorts);
       if (candidate.deviceBytes <= (smallest?.deviceBytes ?? Infinity)) smallest = candidate;
     }
     return smallest!;
   }
 
-  /** The Pareto front of time and memory, sorted from the fastest candidate to the candidate with the least memory. */
+  /** The Pareto front of time and memory without last resorts, sorted from the fastest candidate to the smallest. */
   async paretoFront(budgetBytes: number): Promise<Candidate[]> {
-    const all = [await this.choose(Infinity), await this.smallest()];
+    const all = [await this.choose(Infinity), await this.smallest(false)];
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes <= budgetBytes) all.push(...(await search.descend(0)));
     }
@@ -126,4 +138,11 @@ export class ShardingSearch {
   estimate(strategy: Strategy): Promise<Candidate | undefined> {
     return this.#options.find(({ space }) => space.sharding.includes(strategy.sharding))!.search.estimate(strategy);
   }
+}
+
+async function chooseOf(option: SearchedOption, budgetBytes: number, mayUseLastResorts: boolean): Promise<Candidate> {
+  const { search, space } = option;
+  const ordinary = await search.choose(budgetBytes);
+  if (ordinary.deviceBytes <= budgetBytes || !mayUseLastResorts) return ordinary;
+  return await withLastResorts(search, space, budgetBytes);
 }

@@ -10,6 +10,12 @@ export interface Strategy {
    */
   forwardSegments: number;
   lossChunks: number;
+  /** The number of chunks of rows in which norms, projections and MLPs run. See chunks/chunk-rows.ts. */
+  rowChunks: number;
+  /** The largest number of groups of heads in which attention runs. See chunks/group-heads.ts. */
+  headGroups: number;
+  /** The level of recomputation across segments, from 0 for none to 1 for the least memory. See segments/replays.ts. */
+  replay: number;
   /** The number of forward and backward passes in a step. Their gradients are accumulated. */
   microBatches: number;
   sharding: ShardingKind;
@@ -21,3 +27,6 @@ export interface Strategy {
    */
   transposedCopies: number;
 }
+
+/** The fields of a strategy that also apply to a forward pass alone, such as validation. */
+export type Chunking = Pick<Strategy, 'lossChunks' | 'rowChunks' | 'headGroups'>;

@@ -1,3 +1,4 @@
+import { chunkedAttrsOf } from '../../engine/chunked.ts';
 import { type Computation, type ElementType, elementBytes, tensorBytes } from '../../engine/computation.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { blockedWork, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
@@ -96,6 +97,36 @@ export function roundingWork({ calls, values }: Computation): KernelWork[] {
     const bytesOf = (id: unknown) => tensorBytes(values[Number(id)]!);
     if (kernel === 'QuantizeBlocks') return [{ flops: 0, bytes: 2 * bytesOf(inputs['x']), kind: 'fused' }];
     return kernel === 'DequantizeBlocks' ? [{ flops: 0, bytes: bytesOf(outputs[0]), kind: 'fused' }] : [];
+  });
+}
+
+/** With fewer rows, a GPU takes longer to read a weight than to multiply by it. */
+const minComputeBoundRows = 512;
+
+/**
+ * Estimates what loops over chunks add to the work of their calls. Each chunk is copied in and out, or is added to a
+ * sum. A small chunk also waits for the weights, and leaves more padding in grouped matmuls.
+ */
+export function chunkingWork({ calls }: Computation, device: EngineSettings['device']): KernelWork[] {
+  const loops = calls.flatMap((call) => chunkedAttrsOf(call) ?? []);
+  const runs = loops.flatMap(({ runs, inputs }) => runs.map((run) => ({ ...run, slicedInputs: inputs.length })));
+  return runs.flatMap(({ body, count, size, slicedInputs }): KernelWork[] => {
+    const { values, parameters, results } = body;
+    const bytesOf = (ids: readonly number[]) => ids.reduce((sum, id) => sum + tensorBytes(values[id]!), 0);
+    const copiedBytes = bytesOf([...parameters.slice(0, 1 + slicedInputs), ...results]);
+    const weightBytes = size < minComputeBoundRows ? bytesOf(parameters.slice(1 + slicedInputs)) : 0;
+    const paddingMacs = body.calls.reduce((sum, call) => {
+      const grouped = groupedMatMulOf(call, (id) => values[id]!.shape);
+      if (grouped === undefined) return sum;
+      const ofAllRows = blockedWork({ ...grouped, rows: count * grouped.rows }, device);
+      return sum + Math.max(0, blockedWork(grouped, device).macs - ofAllRows.macs / count);
+    }, 0);
+    const ofChunk: KernelWork[] = [
+      { flops: 0, bytes: 2 * copiedBytes + weightBytes, kind: 'other' },
+      { flops: 2 * paddingMacs, bytes: 0, kind: 'fused' },
+      ...chunkingWork(body, device),
+    ];
+    return Array.from({ length: count }, () => ofChunk).flat();
   });
 }
 

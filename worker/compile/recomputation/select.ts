@@ -4,9 +4,11 @@ import type { Costs } from './costs.ts';
 import { type Edge, minCut } from './min-cut.ts';
 
 /** For each recomputation level, the extra compute time that is accepted in order to save one byte of memory. */
-const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
+const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096, 2 ** 18];
 
-export const maxRecomputationLevel = prices.length - 1;
+/** Recomputes even the attention of a very long sequence, whose time per byte grows with the length. */
+export const lastResortLevel = prices.length - 1;
+export const maxRecomputationLevel = lastResortLevel - 1;
 
 interface Selection {
   graph: Graph;
@@ -21,7 +23,7 @@ interface Selection {
  * Selective activation checkpointing: chooses the forward nodes that the backward pass runs again. For each segment of
  * the graph, a minimum cut minimizes recomputation time + price × stored bytes. See He and Yu, 2023, "Transcending
  * Runtime-Memory Tradeoffs in Checkpointing by being Fusion Aware". Identical segments get identical selections.
- * @param level from 0 to {@link maxRecomputationLevel}. A fraction mixes two levels: 2.25 means level 3 for the first
+ * @param level from 0 to {@link lastResortLevel}. A fraction mixes two levels: 2.25 means level 3 for the first
  *   quarter of the segments, whose activations live longest, and level 2 for all later segments.
  */
 export function selectRecomputed(selection: Selection, level: number): Set<Node> {

@@ -1,7 +1,15 @@
-import { mapInputs, unaryKernels } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction } from '../../graph/kernel-kinds.ts';
+import {
+  chunkAttrsOf,
+  chunkShapeOf,
+  isElementwise,
+  isOneMatrix,
+  mapOperands,
+  rowAxisOf,
+  rowRuleOf,
+} from '../chunks/row-rules.ts';
 import { GraphEditor } from './graph-editor.ts';
 
 /**
@@ -9,12 +17,6 @@ import { GraphEditor } from './graph-editor.ts';
  * are not combined, because each output is used only within its chunk.
  */
 type Combination = 'logits' | 'concat' | 'sum';
-
-const elementwise = new Set([
-  ...unaryKernels,
-  ...'Add AddN Sub Multiply RealDiv Maximum Minimum SquaredDifference Cast ClipByValue Softmax ReluGrad'.split(' '),
-  ...'Equal NotEqual Greater GreaterEqual Less LessEqual LogicalAnd LogicalOr'.split(' '),
-]);
 
 /**
  * The matmuls of a model's output head, plus the nodes that read their logits. A tensor that is derived from the logits
@@ -104,13 +106,17 @@ function rewrite(graph: Graph, passes: readonly Head[], chunks: number): Graph {
     for (let first = 0; first < pass.rows; first += size)
       emitChunk(editor, pass, { chunk: chunk++, first, rows: Math.min(size, pass.rows - first) }, parts);
     for (const [node, tensors] of parts) {
-      const { id, shape, dtype } = editor.value(tensors[0] as ValueId);
-      const concat = { kernel: 'Concat', inputs: { tensors }, attrs: { axis: 0 } };
-      editor.replace(node, tensors.length === 1 ? id : editor.emit(node, concat, shape.with(0, pass.rows), dtype));
+      editor.replace(node, tensors.length === 1 ? tensors[0]! : concatenate(editor, node, tensors, pass.rows));
     }
   }
   place(graph.nodes);
   return editor.finish();
+}
+
+function concatenate(editor: GraphEditor, node: Node, tensors: readonly ValueId[], rows: number): ValueId {
+  const { shape, dtype } = editor.value(outputOf(node));
+  const concat = { kernel: 'Concat', inputs: { tensors }, attrs: { axis: rowAxisOf(shape, rows) } };
+  return editor.emit(node, concat, chunkShapeOf(shape, rows, rows), dtype);
 }
 
 /** The nodes that `readers` depend on, in the order of `nodes`. */
@@ -128,7 +134,6 @@ function ancestorsOf(nodes: readonly Node[], readers: readonly Node[]): Node[] {
 const outputOf = (node: Node) => node.outputs[0] as ValueId;
 const isMatMul = ({ kernel }: Node) => kernel.endsWith('MatMul');
 const rowsOf = (shape: readonly number[]) => elementsOf(shape.slice(0, -1));
-const isOneMatrix = (shape: readonly number[]) => elementsOf(shape.slice(0, -2)) === 1;
 const isOfModel = ({ role, isLoss }: Node) => role === 'forward' && !isLoss;
 const lastContraction = ({ nodes }: Graph) => nodes.findLast((node) => isOfModel(node) && isContraction(node));
 
@@ -153,39 +158,27 @@ function headMatMuls({ nodes, values }: Graph, last: Node): Node[] {
   for (const node of ofModel.toReversed()) {
     if (!terms.has(outputOf(node)) || !isSizeOfLogits(shapeOf(outputOf(node)))) continue;
     if (multipliesRows(node)) matMuls.unshift(node);
-    else if (node.kernel === 'Reshape' || elementwise.has(node.kernel)) for (const id of inputsOf(node)) terms.add(id);
+    else if (/^(Reshape|Softmax)$/.test(node.kernel) || isElementwise(node))
+      for (const id of inputsOf(node)) terms.add(id);
   }
   return matMuls;
 }
 
 function findHead(graph: Graph, matMuls: readonly Node[]): Head | undefined {
   const shapeOf = (id: unknown) => (graph.values[id as ValueId] as Value).shape;
-  const isMatrix = (id: unknown) => isOneMatrix(shapeOf(id));
   const logitsShape = shapeOf(outputOf(matMuls[0]!));
   const rows = rowsOf(logitsShape);
-  const classes = logitsShape.at(-1);
   const logits = new Set<unknown>();
 
   const combinationOf = (node: Node): Combination | undefined => {
-    const { kernel, inputs, attrs } = node;
-    const shape = shapeOf(outputOf(node));
-    if (kernel === 'SoftmaxCrossEntropy') return 'concat';
-    if (matMuls.includes(node)) return logits.has(inputs['b']) ? undefined : 'logits';
-    if (isMatMul(node)) {
-      if (!isMatrix(inputs['b'])) return undefined;
-      if (!attrs['transposeA']) return logits.has(inputs['b']) ? undefined : 'concat';
-      return kernel === 'BatchMatMul' && isMatrix(inputs['a']) && !attrs['transposeB'] ? 'sum' : undefined;
-    }
-    if (/^(Sum|Mean|Max|Min|ArgMax)$/.test(kernel)) {
-      const rank = shapeOf(inputs['x']).length;
-      const axes = [(attrs['axis'] ?? []) as number | number[]].flat().map((axis) => (axis + rank) % rank);
-      if (axes.includes(rank - 1)) return elementsOf(shape) === rows ? 'concat' : undefined;
-      return kernel === 'Sum' && elementsOf(shape) === classes ? 'sum' : undefined;
-    }
-    const isRowWise =
-      /^(Reshape|SoftmaxCrossEntropyGrad)$/.test(kernel) ||
-      (elementwise.has(kernel) && inputsOf(node).every((id) => [1, rows].includes(rowsOf(shapeOf(id)))));
-    return isRowWise && rowsOf(shape) === rows && shape.at(-1) === classes ? 'logits' : undefined;
+    const rule = rowRuleOf(node, shapeOf, rows);
+    if (rule === undefined || node.outputs.length > 1) return undefined;
+    if (rule.whole.some((name) => logits.has(node.inputs[name]))) return undefined;
+    if (rule.sums) return 'sum';
+    if (isMatMul(node)) return matMuls.includes(node) ? 'logits' : 'concat';
+    const elements = elementsOf(shapeOf(outputOf(node)));
+    if (elements === rows) return 'concat';
+    return elements === elementsOf(logitsShape) ? 'logits' : undefined;
   };
 
   const nodes = new Map<Node, Combination>();
@@ -211,26 +204,23 @@ function emitChunk(
   parts: ReadonlyMap<Node, ValueId[]>,
 ): void {
   const logits = new Map<ValueId, ValueId>();
+  const shapeOf = (id: ValueId) => editor.value(id).shape;
   for (const [node, combination] of head.nodes) {
     const origin = { ...node, chunk };
-    const slice = (id: ValueId, rest: readonly number[]) => {
-      const inputs = { x: editor.reshape(origin, id, [head.rows, ...rest]) };
-      const attrs = { begin: [first, ...rest.map(() => 0)], size: [rows, ...rest] };
-      return editor.emit(origin, { kernel: 'Slice', inputs, attrs }, attrs.size, editor.value(id).dtype);
+    const slice = (id: ValueId) => {
+      const { shape, dtype } = editor.value(id);
+      const axis = rowAxisOf(shape, head.rows)!;
+      const size = chunkShapeOf(shape, head.rows, rows);
+      const begin = size.map(() => 0).with(axis, (first * size[axis]!) / rows);
+      const x = editor.reshape(origin, id, chunkShapeOf(shape, head.rows, head.rows));
+      return editor.emit(origin, { kernel: 'Slice', inputs: { x }, attrs: { begin, size } }, size, dtype);
     };
-    const inputs = mapInputs(node, (id) => {
-      const { shape } = editor.value(id);
-      if (logits.has(id)) return logits.get(id) as ValueId;
-      if (node.kernel.startsWith('SoftmaxCrossEntropy')) return slice(id, shape.slice(1));
-      const hasRows = isMatMul(node) ? id === node.inputs['a'] || combination === 'sum' : rowsOf(shape) > 1;
-      return hasRows ? slice(id, shape.slice(-1)) : editor.reshape(origin, id, shape.slice(-2));
-    });
+    const rule = rowRuleOf(node, shapeOf, head.rows)!;
+    const inputs = mapOperands(node, rule, (id, isWhole) => (isWhole ? id : (logits.get(id) ?? slice(id))));
     const whole = editor.value(outputOf(node));
-    const { attrs, shape } = chunkSignature(node, combination, whole.shape, rows);
-    const output =
-      node.kernel === 'Reshape'
-        ? (inputs['x'] as ValueId)
-        : editor.emit(origin, { kernel: node.kernel, inputs, attrs }, shape, whole.dtype);
+    const shape = rule.sums ? whole.shape : chunkShapeOf(whole.shape, head.rows, rows);
+    const call = { kernel: node.kernel, inputs, attrs: chunkAttrsOf(node, shape) };
+    const output = editor.emit(origin, call, shape, whole.dtype);
     const earlier = parts.get(node);
     if (earlier === undefined) logits.set(whole.id, output);
     else if (combination === 'concat') earlier.push(output);
@@ -240,17 +230,6 @@ function emitChunk(
       earlier.push(a === undefined ? output : editor.emit(origin, add, shape));
     }
   }
-}
-
-/** The attributes and output shape of `node` for one chunk. Within a chunk, logits have the shape [rows, classes]. */
-function chunkSignature(node: Node, combination: Combination, whole: readonly number[], rows: number) {
-  const { attrs } = node;
-  if (node.kernel === 'SoftmaxCrossEntropy') return { attrs, shape: [rows] };
-  if (isMatMul(node) && combination === 'sum') return { attrs, shape: whole.slice(-2) };
-  if (isMatMul(node) || combination === 'logits')
-    return { attrs: node.kernel === 'Softmax' ? { dim: 1 } : attrs, shape: [rows, ...whole.slice(-1)] };
-  if (combination === 'sum') return { attrs: { axis: [0], keepDims: false }, shape: whole.slice(-1) };
-  return { attrs: node.kernel === 'ArgMax' ? { axis: 1 } : { axis: [1], keepDims: false }, shape: [rows] };
 }
 
 /**

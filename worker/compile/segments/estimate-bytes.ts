@@ -4,6 +4,7 @@ import {
   chooseAttention,
   cudnnWorkspaceBytes,
 } from '../../engine/attention-choice.ts';
+import { type ChunkedAttrs, chunkedAttrsOf, chunkedKernel } from '../../engine/chunked.ts';
 import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
 import { hasFp8Units } from '../../engine/fp8.ts';
 import { blockedWork, type GroupedMatMul, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
@@ -43,7 +44,7 @@ interface Buffer {
  *
  * - A fusible kernel's output is stored only if an unfusible kernel reads it. The output is then stored in the reader's
  *   dtype, and may overwrite the fusible kernel's input.
- * - Kernels run in breadth-first order, and weights are updated last.
+ * - Kernels run in breadth-first order, and weights are updated last. Around loops over chunks, they run as listed.
  */
 export function estimateSegmentBytes(
   { values, calls, results, updates, parameters }: Computation,
@@ -110,10 +111,11 @@ export function estimateSegmentBytes(
 
   const returned = new Set(results);
   const caps = gpu ? softCapsOfLogits(calls) : [];
-  for (const call of calls) {
+  const hasLoops = calls.some(({ kernel }) => kernel === chunkedKernel);
+  for (const [position, call] of calls.entries()) {
     const inputs = inputsOf(call);
     const output = call.outputs[0] as number;
-    const stage = stageOf(inputs) + 1;
+    const stage = (hasLoops ? position : stageOf(inputs)) + 1;
     if (call.kernel === 'Reshape') states.set(output, stateOf(inputs[0] as number));
     else if (call.kernel === 'Barrier') {
       for (const id of inputs) store(id, stage);
@@ -129,12 +131,14 @@ export function estimateSegmentBytes(
         if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
         if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16' && call.kernel !== 'Fp8MatMul');
         // Store the input of a quantization, because the kernel reads it twice: to compute the scales, then to round.
-        if (call.kernel === 'QuantizeBlocks') store(id, stage);
+        if (call.kernel === 'QuantizeBlocks' || call.kernel === chunkedKernel) store(id, stage);
         read(id, stage);
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
       if (isAttention(call))
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
+      const chunked = chunkedAttrsOf(call);
+      if (chunked) allocate(loopBytes(chunked, gpu), stage);
       if (call.kernel === 'Fp8MatMul') allocateCodes(call, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
@@ -145,9 +149,20 @@ export function estimateSegmentBytes(
   const end = calls.length + 1;
   for (const id of [...results, ...updates.map(({ value }) => value)]) read(id, end);
   const resultSizes = results.map((id) => tensorBytes(typeOf(id)));
+  // The temporaries of a loop cannot borrow the memory of a result.
+  if (hasLoops) for (const buffer of results.flatMap((id) => stateOf(id).reads)) buffer.first = 0;
   const peak = Math.max(peakOf(buffers, end), gpu ? peakBesideResults(buffers, resultSizes, end) : 0);
   const workspace = calls.some(isContraction) ? Math.min(maxWorkspaceBytes, Math.floor(peak / (gpu ? 2 : 16))) : 0;
   return Math.max(Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace, sumOf(resultSizes));
+}
+
+/** Estimates the temporaries of a loop over chunks: the chunks of its inputs, its body, and its sums in float32. */
+function loopBytes({ runs, inputs, outputs }: ChunkedAttrs, gpu: AttentionTarget | undefined): number {
+  const { body } = runs[0]!;
+  const chunks = body.parameters.slice(1, 1 + inputs.length).map((id) => tensorBytes(body.values[id]!));
+  const sums = body.results.filter((_, at) => outputs[at] === 'sum');
+  const accumulators = sums.map((id) => tensorBytes({ ...body.values[id]!, type: 'f32' }));
+  return sumOf(chunks) + estimateSegmentBytes(body, gpu) + sumOf(accumulators);
 }
 
 /** Finds the tanh calls that soft-cap logits, as in Gemma 4. On a GPU, XLA does not fuse these calls. */

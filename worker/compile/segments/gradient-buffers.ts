@@ -37,6 +37,7 @@ export interface GradientExchange<Segment = SegmentBuilder> {
   /**
    * Returns the actions to run before each segment. These actions receive and apply the previous step's gradients.
    * Weight updates are compiled apart from the segments, so that they can also run on their own before a checkpoint.
+   * @param segments in the order of execution, in which a replayed segment occurs twice
    */
   receive(segments: readonly SegmentBuilder[]): Action[][];
 }

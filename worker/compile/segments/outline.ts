@@ -1,8 +1,12 @@
+import type { Computation } from '../../engine/computation.ts';
 import { type EngineSettings, segmentKernel } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
 import { cpuSlowdown, type Partition, partition, repeatedSegmentCount, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
+import { chunkRows, rowCountOf } from '../chunks/chunk-rows.ts';
+import { groupHeads } from '../chunks/group-heads.ts';
 import {
+  chunkingWork,
   compiledCosts,
   type KernelWork,
   type RecomputedWork,
@@ -18,6 +22,7 @@ import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { comparedValues, recomputedNodes } from './recompute.ts';
+import { planReplays } from './replays.ts';
 import { SegmentBuilder } from './segment-builder.ts';
 import { StepValues } from './step-values.ts';
 
@@ -29,12 +34,25 @@ export interface OutlineOptions {
   forwardSegments?: number | undefined;
   /** The level of activation checkpointing. See {@link selectRecomputed}. */
   recomputation?: number | undefined;
+  /** See {@link chunkRows}. */
+  rowChunks?: number | undefined;
+  /** See {@link groupHeads}. */
+  headGroups?: number | undefined;
+  /** The level of recomputation across segments. See {@link planReplays}. */
+  replay?: number | undefined;
   shardedWeights?: ReadonlySet<string> | undefined;
   /**
    * Set if the backward pass reads transposed copies of the FP8 weights. This fraction of the segments keeps its copies
    * in memory, and the others make them in every pass.
    */
   transposedCopies?: number | undefined;
+}
+
+/** One run of a segment in a pass. A replayed forward segment has two. */
+export interface Visit {
+  segment: number;
+  isReplay: boolean;
+  run: Action;
 }
 
 const analyses = new WeakMap<Graph, Map<string, unknown>>();
@@ -76,11 +94,13 @@ export class Outliner {
   readonly middle: number;
   /** Maps the name of each sharded weight in the graph to the id of its full, unsharded tensor. */
   readonly sharded: ReadonlyMap<string, ValueId>;
-  readonly recomputation: RecomputedWork;
   /** The TransposeFp8 nodes that run only once, and whose results stay in memory. They are grouped by segment. */
   readonly keptTransposes: readonly (readonly Node[])[];
   /** The work that each segment's kernels do, indexed by the id of the segment's node. */
   readonly work: KernelWork[][] = [];
+  readonly #options: OutlineOptions;
+  readonly #withinSegments: RecomputedWork;
+  #replayedWork: readonly KernelWork[] = [];
   readonly #segmentWork: readonly KernelWork[][];
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
@@ -92,6 +112,7 @@ export class Outliner {
     const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
     const graph = rewrite(captured, options.transposedCopies !== undefined);
     this.source = graph;
+    this.#options = options;
     const parts = once(graph, `partition ${forwardSegments}`, () => partition(graph, forwardSegments));
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;
@@ -112,7 +133,7 @@ export class Outliner {
     // No segment computes a kept copy, so each one that reads it gets it as a parameter.
     this.step = new StepValues(graph, types, this.#recomputed.difference(kept));
     const forward = graph.nodes.filter(({ role }) => role === 'forward');
-    this.recomputation = { forward: forward.map(costs.workOf), recomputed: [...selected].map(costs.workOf) };
+    this.#withinSegments = { forward: forward.map(costs.workOf), recomputed: [...selected].map(costs.workOf) };
     const computed = Map.groupBy(
       graph.nodes.filter((node) => !kept.has(node)),
       ({ id }) => parts.segmentOf[id]!,
@@ -125,6 +146,12 @@ export class Outliner {
       for (const id of [...inputsOf(node), ...node.outputs])
         this.#firstSegment.set(id, parts.segmentOf[node.id] as number);
     }
+  }
+
+  /** Complete once {@link link} has been called. */
+  get recomputation(): RecomputedWork {
+    const { forward, recomputed } = this.#withinSegments;
+    return { forward, recomputed: [...recomputed, ...this.#replayedWork] };
   }
 
   segments(last: number): SegmentBuilder[] {
@@ -162,7 +189,7 @@ export class Outliner {
    * reads. Inputs are uploaded before the first segment runs, because an upload between two segments would stall the
    * GPU.
    */
-  link(segments: readonly SegmentBuilder[], read: readonly ValueId[]): { uploads: Action[]; runs: Action[] } {
+  link(segments: readonly SegmentBuilder[], read: readonly ValueId[]): { uploads: Action[]; visits: Visit[] } {
     const needed = new Set([...read, ...segments.flatMap(({ parameters }) => [...parameters.keys()])]);
     const uploads: Action[] = [
       ...this.source.feeds.map(({ value }, feed) => ({ kind: 'feed', feed, value }) as const),
@@ -181,7 +208,32 @@ export class Outliner {
       this.work[run.node] = [...this.work[run.node]!, ...this.#segmentWork[at]!];
       return run;
     });
-    return { uploads, runs };
+    return { uploads, visits: this.#withReplays(runs) };
+  }
+
+  /** Lists the runs of a pass in order. A group is replayed before the backward pass of the segment that follows it. */
+  #withReplays(runs: readonly Extract<Action, { kind: 'run' }>[]): Visit[] {
+    const nodes = runs.map(({ node }) => this.#nodes[node]!);
+    const bytesOf = ({ outputs }: Node) => outputs.reduce((sum, id) => sum + this.step.values[id]!.bytes, 0);
+    const groups = planReplays(nodes.slice(0, this.middle).map(bytesOf), this.#options.replay ?? 0);
+    this.#replayedWork = [...groups.values()].flat().flatMap((segment) => this.#segmentWork[segment]!);
+    return runs.flatMap((run, at): Visit[] => {
+      const replays = (groups.get(2 * this.middle - at) ?? []).map((segment): Visit => {
+        // Timelines count a replay as part of the backward pass that waits for it.
+        const original = nodes[segment]!;
+        const id = this.#nodes.length;
+        this.#nodes.push({ ...original, id, role: 'backward', layer: nodes[at]!.layer });
+        this.work.push(this.work[original.id]!);
+        return { segment, isReplay: true, run: { kind: 'run', node: id } };
+      });
+      return [...replays, { segment: at, isReplay: false, run }];
+    });
+  }
+
+  #inChunks(computation: Computation): Computation {
+    const { rowChunks = 1, headGroups = 1 } = this.#options;
+    const rows = rowChunks === 1 ? 0 : once(this.source, 'rows', () => rowCountOf(this.source));
+    return groupHeads(chunkRows(computation, rows, rowChunks), headGroups);
   }
 
   addNode(
@@ -192,7 +244,11 @@ export class Outliner {
   ): Extract<Action, { kind: 'run' }> {
     const id = this.#nodes.length;
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
-    const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
+    const built = segment.build(outputs);
+    const isOfModel = place.role === 'forward' || place.role === 'backward';
+    const attrs = {
+      computation: { ...(isOfModel ? this.#inChunks(built) : built), isReplicated: place.role === 'update' },
+    };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
     // Estimate the cost of writing the segment's results only if the segment's role is `copy`. For any other role, the
     // cost of each kernel already includes writing its result.
@@ -201,6 +257,7 @@ export class Outliner {
     this.work.push([
       writingWork(written, trafficPerWrittenByte[optimizes ? 'update' : 'copy']),
       ...roundingWork(written),
+      ...chunkingWork(written, this.#options.device ?? 'cpu'),
     ]);
     return { kind: 'run', node: id };
   }

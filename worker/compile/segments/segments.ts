@@ -27,8 +27,9 @@ import { WeightUpdates } from './weight-updates.ts';
  *
  * 1. graph/partition.ts cuts the forward and backward passes into segments.
  * 2. recompute.ts decides which values are saved between segments. mixed-precision.ts chooses their dtypes.
- * 3. On a single rank, each weight is updated in the last segment that uses it.
- * 4. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step applies each
+ * 3. If memory is short, ../chunks puts loops into segments, and replays.ts runs forward segments a second time.
+ * 4. On a single rank, each weight is updated in the last segment that uses it.
+ * 5. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step applies each
  *    gradient just before it first uses the weight. See sharded-step.ts for sharded training.
  */
 
@@ -76,7 +77,8 @@ export function segmentInference(
     outliner.expose(segments[middle] as SegmentBuilder, id, output);
     return output;
   });
-  const { uploads, runs } = outliner.link(segments, outputs);
+  const { uploads, visits } = outliner.link(segments, outputs);
+  const runs = visits.map(({ run }) => run);
   const reads = outputs.map((value): Action => ({ kind: 'read', value }));
   if (training === undefined)
     return { graph: { ...outliner.graph(), outputs }, actions: [...uploads, ...runs, ...reads] };
@@ -156,13 +158,13 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
   );
   applyLocally({ outliner, updates }, segments, local, accumulates);
 
-  const { uploads, runs } = outliner.link(segments, outputs);
-  const before = exchange.receive(segments);
+  const { uploads, visits } = outliner.link(segments, outputs);
+  const before = exchange.receive(visits.map(({ segment }) => segments[segment]!));
   const reported = [loss, updates.squaredNorm, exchange.roundingError].filter((value) => value !== undefined);
   return [
     { kind: 'optimizerScalars', value: updates.scalars, isDeferred },
     ...uploads,
-    ...runs.flatMap((run, at) => [...before[at]!, run, ...after[at]!]),
+    ...visits.flatMap(({ run, segment, isReplay }, at) => [...before[at]!, run, ...(isReplay ? [] : after[segment]!)]),
     ...reported.map((value): Action => ({ kind: 'read', value })),
   ];
 }

@@ -59,13 +59,13 @@ const policies = {
 /** `variable` is undefined if the weight is frozen. */
 type Weight = ShardedWeight & { variable: Variable | undefined };
 
-/** A weight, and the indices of the forward and backward segments that need it all-gathered. */
+/** A weight, and the segments that need it all-gathered, by their positions in the order of execution. */
 interface WeightUse {
   weight: Weight;
   type: ElementType;
   forward: number;
-  /** The segment for which the backward pass gathers the weight again, or {@link neverUsed} if there is none. */
-  backward: number;
+  /** The segments for which the weight is gathered again: each replay that uses it, and its backward pass. */
+  later: readonly number[];
 }
 
 /** {@link firstUse} returns this segment index if no segment uses a value. */
@@ -232,16 +232,17 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   #planGathers(segments: readonly SegmentBuilder[]): AllGather[] {
     const groups = this.#groupByUse(segments);
     const gathers = groups.flatMap((uses): AllGather[] => {
-      const { forward, backward, type } = uses[0]!;
+      const { forward, later, type } = uses[0]!;
       const weights = uses.map(({ weight }) => weight);
       const { group, gather } = this.#planForwardGather(weights, type, forward, memoryRegionOf(uses, groups, forward));
-      if (backward === neverUsed) return [gather];
-      const backwardRegion = memoryRegionOf(uses, groups, backward);
-      const perUse = group.perUse.map(({ axis, bucket }) =>
-        this.#buffers.add(group.packing, axis, bucket, type, backwardRegion),
-      );
-      const stages = stagesOfUse(this.#outliner, { ...group, perUse });
-      return [gather, { segment: backward, neededBy: backward, stages }];
+      const repeated = later.map((segment) => {
+        const region = memoryRegionOf(uses, groups, segment);
+        const perUse = group.perUse.map(({ axis, bucket }) =>
+          this.#buffers.add(group.packing, axis, bucket, type, region),
+        );
+        return { segment, neededBy: segment, stages: stagesOfUse(this.#outliner, { ...group, perUse }) };
+      });
+      return [gather, ...repeated];
     });
     this.#forwardGroups.sort((a, b) => a.segment - b.segment);
     return gathers.sort((a, b) => a.segment - b.segment);
@@ -255,12 +256,16 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
       // A weight that the loss uses is still in memory when the backward pass begins, so it is not gathered again.
       const isUsedByLoss = segments[lossSegment]!.parameters.has(value);
       const isRegathered = forward < this.#options.regathered * lossSegment && !isUsedByLoss;
-      const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
-      return { weight, forward, backward, type: step.typeOf(value).type };
+      return {
+        weight,
+        forward,
+        later: isRegathered ? laterUses(segments, value, lossSegment) : [],
+        type: step.typeOf(value).type,
+      };
     });
     // A group shares one buffer, so its weights must have one element type, and be all frozen or all trainable.
-    const keyOf = ({ weight, forward, backward, type }: WeightUse) =>
-      `${forward} ${backward} ${type} ${weight.variable === undefined}`;
+    const keyOf = ({ weight, forward, later, type }: WeightUse) =>
+      `${forward} ${later.join()} ${type} ${weight.variable === undefined}`;
     return [...Map.groupBy(uses, keyOf).values()];
   }
 
@@ -380,10 +385,28 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
 }
 
 /**
+ * The segments after the loss for which a weight is gathered. A replay frees the weight like the forward pass. The
+ * backward pass gathers it once, and keeps it until its last use.
+ */
+function laterUses(segments: readonly SegmentBuilder[], weight: ValueId, lossSegment: number): number[] {
+  const uses: number[] = [];
+  for (
+    let at = firstUse(segments, [weight], lossSegment);
+    at !== neverUsed;
+    at = firstUse(segments, [weight], at + 1)
+  ) {
+    uses.push(at);
+    const isReplay = segments.indexOf(segments[at]!) < at;
+    if (!isReplay) break;
+  }
+  return uses;
+}
+
+/**
  * Names the memory region into which `group` is all-gathered for `segment`. The groups of one segment are gathered at
  * the same time, so each gets its own numbered region. Other segments reuse the same regions.
  */
 function memoryRegionOf(group: WeightUse[], groups: readonly WeightUse[][], segment: number): string {
-  const concurrent = groups.filter(([use]) => use!.forward === segment || use!.backward === segment);
+  const concurrent = groups.filter(([use]) => use!.forward === segment || use!.later.includes(segment));
   return `weights ${concurrent.indexOf(group)}`;
 }

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import { EngineError } from '../../errors/engine-error.ts';
 import type { AttentionTarget } from '../attention-choice.ts';
+import { chunkedKernel, withBodies } from '../chunked.ts';
 import type { Computation } from '../computation.ts';
 import { type CompileOptions, type EngineSettings, type ExecutableStore } from '../engine.ts';
 import { lowerComputation } from './lowering/lower.ts';
@@ -197,18 +198,20 @@ const portableCpuOptions: XlaOptions = {
   xla_cpu_experimental_ynn_fusion_type: '',
 };
 
-function cpuOptionsOf({ isReplicated, calls }: Computation, loopIterations: number): XlaOptions {
-  if (isReplicated) return portableCpuOptions;
+function cpuOptionsOf(computation: Computation, loopIterations: number): XlaOptions {
+  if (computation.isReplicated) return portableCpuOptions;
+  const calls = withBodies(computation).flatMap((each) => each.calls);
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
   const hasLossChunks = calls.some(({ kernel }) => kernel === 'Barrier');
+  const hasChunks = hasLossChunks || calls.some(({ kernel }) => kernel === chunkedKernel);
   return {
     ...cpuOptions,
     // Disable XLA's fusion emitters for MoE layers. These layers use row gathers, which run three times slower with the
     // fusion emitters.
     ...(hasExperts && { xla_cpu_use_fusion_emitters: false }),
-    // Schedule a chunked loss for low memory. XLA's default scheduler for CPUs interleaves the chunks despite their
+    // Schedule chunks for low memory. XLA's default scheduler for CPUs interleaves the chunks of a loss despite their
     // barriers, so the chunks would save nothing.
-    ...(hasLossChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
+    ...(hasChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
     // Keep the barriers, which this pass deletes before fusion. Without them, the code of a loop that stays unrolled
     // grows with the square of its length, and the logits of all chunks of a loss are in memory at once.
     ...((loopIterations > 0 || hasLossChunks) && { xla_disable_hlo_passes: 'cse_barrier_expander' }),

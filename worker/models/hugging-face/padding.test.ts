@@ -65,6 +65,9 @@ describe('the micro-batches of a Hugging Face model', function () {
         recomputation: 0,
         forwardSegments: 1,
         lossChunks: 1,
+        rowChunks: 1,
+        headGroups: 1,
+        replay: 0,
         regathered: 0,
         transposedCopies: 0,
       } as const;

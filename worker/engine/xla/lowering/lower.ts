@@ -1,8 +1,10 @@
 import { EngineError } from '../../../errors/engine-error.ts';
+import { chunkedAttrsOf } from '../../chunked.ts';
 import type { Computation, TensorType } from '../../computation.ts';
 import { type KernelCall, mapInputs } from '../../kernel-call.ts';
 import type { Context, Target } from './kernels/lowering.ts';
 import { lowerings } from './kernels/table.ts';
+import { type ChunkedInputs, lowerChunked } from './loops/chunked.ts';
 import { LoopFences } from './loops/fences.ts';
 import { type LoopAttrs, type LoopInputs, loopKernel, lowerLoop } from './loops/loop.ts';
 import { rollLoops } from './loops/roll.ts';
@@ -57,18 +59,25 @@ function lowerCalls(
   };
   const fences = new LoopFences(tensorOf);
   let iterationsInBodies = 0;
-  const lowerRolled = (call: KernelCall) => {
+  const lowerBody = (body: Computation, bodyParameters: Tensor[], builder: Builder) => {
+    const lowered = lowerCalls(body, bodyParameters, { ...context, builder });
+    iterationsInBodies += lowered.loopIterations;
+    return lowered.returned;
+  };
+  const lower = (call: Computation['calls'][number]) => {
+    const chunked = chunkedAttrsOf(call);
+    if (chunked !== undefined) {
+      const inputs = mapInputs(call, tensorOf) as unknown as ChunkedInputs;
+      return lowerChunked(inputs, chunked, call.outputs.map(typeOf), context.builder, lowerBody);
+    }
+    if (call.kernel !== loopKernel) return lowerCall(call, (id) => fences.read(id), context);
     const attrs = call.attrs as unknown as LoopAttrs;
     const inputs = mapInputs(call, tensorOf) as unknown as LoopInputs;
-    return lowerLoop(inputs, attrs, context.builder, (bodyParameters, builder) => {
-      const body = lowerCalls(attrs.body, bodyParameters, { ...context, builder });
-      iterationsInBodies += body.loopIterations;
-      return body.returned;
-    });
+    return lowerLoop(inputs, attrs, context.builder, (...body) => lowerBody(attrs.body, ...body));
   };
   for (const call of computation.calls) {
     fences.enter(call);
-    const outputs = call.kernel === loopKernel ? lowerRolled(call) : lowerCall(call, (id) => fences.read(id), context);
+    const outputs = lower(call);
     call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
   }
   const returned = [

@@ -64,14 +64,18 @@ function murmurFinalizer(word: Tensor): Tensor {
   return fold(mul(fold(mul(fold(word, 16), 0x85ebca6b), 13), 0xc2b2ae35), 16);
 }
 
-/** Generates the same values as {@link fillUniform}. The random key is row `attrs.row` of `keys`, which is [n, 2]. */
+/**
+ * Generates the same values as {@link fillUniform}. The random key is row `attrs.row` of `keys`, which is [n, 2]. For a
+ * chunk of a larger tensor, the values begin at that tensor's element `firstRow` × `rowElements`.
+ */
 function randomUniform(
-  { keys }: Inputs<'keys'>,
-  attrs: { row: number; shape: Shape; min: number; width: number },
+  { keys, firstRow }: Inputs<'keys', 'firstRow'>,
+  attrs: { row: number; shape: Shape; min: number; width: number; rowElements?: number },
 ): Tensor {
   const { builder } = keys;
   const key = builder.op('bitcast_convert', [sliceAxis(keys, 0, attrs.row, 1)], { shape: [1, 2], type: 'ui32' });
-  const index = reshape(builder.iota([elementsOf(attrs.shape)], 0, 'ui32'), attrs.shape);
+  const inChunk = reshape(builder.iota([elementsOf(attrs.shape)], 0, 'ui32'), attrs.shape);
+  const index = firstRow ? add(inChunk, mul(convert(firstRow, 'ui32'), attrs.rowElements!)) : inChunk;
   const hash = unstack(reshape(key, [2]), 0).reduce((state, word) => murmurFinalizer(xor(state, word)), index);
   return add(mul(f32(shiftRight(hash, 8)), attrs.width / 2 ** 24), attrs.min);
 }

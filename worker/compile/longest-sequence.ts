@@ -1,0 +1,81 @@
+import type { Candidate } from './budget/estimate.ts';
+import { withAllocatorMargin } from './budget/peak.ts';
+import { Planner } from './planner.ts';
+import { stepWork } from './step-work.ts';
+
+/** Each try traces the model again, which takes seconds. */
+const maxTries = 4;
+/** The estimate aims at this share of the memory that the weights leave free, and accepts `closeShare`. */
+const targetShare = 0.96;
+const closeShare = 0.9;
+const maxShare = 0.98;
+const minLength = 8;
+
+/** The tokens of one sample. Undefined if the model takes no token ids. */
+export function sequenceLengthOf({ traces }: Planner): number | undefined {
+  return stepWork(traces.training.graph, undefined, 'float32', 1 / traces.samples).tokens;
+}
+
+/** Traces the job with another `sequenceLength` among its parameters. */
+export async function withSequenceLength({ request, target }: Planner, sequenceLength: number): Promise<Planner> {
+  const parameters = { ...(request.parameters as object), sequenceLength };
+  const targets = await request.program.exampleTargets?.({ parameters, batchSize: request.batchSize });
+  return await Planner.trace({ ...request, parameters, example: targets && { x: {}, ...targets } }, target);
+}
+
+/**
+ * Estimates the longest `sequenceLength` that fits. Activations grow with the length or with its square, so each try
+ * fits a power law through the last two.
+ * @param smallest the plan with the least memory at the job's own length
+ * @returns undefined if no length fits, or if the program has no such parameter
+ */
+export async function longestSequence(
+  planner: Planner,
+  smallest: Candidate,
+  budgetBytes: number,
+): Promise<number | undefined> {
+  const residentBytes = withAllocatorMargin(smallest.residentBytes, planner.machine.device);
+  const shareOf = ({ deviceBytes }: Pick<Candidate, 'deviceBytes'>) =>
+    (deviceBytes - residentBytes) / (budgetBytes - residentBytes);
+  const ownLength = sequenceLengthOf(planner);
+  if (ownLength === undefined || residentBytes >= budgetBytes) return undefined;
+
+  let last = { length: ownLength, share: shareOf(smallest) };
+  let exponent = 1;
+  let longest: number | undefined;
+  for (let tries = 0; tries < maxTries; tries++) {
+    const length = roundDown(last.length * (targetShare / last.share) ** (1 / exponent));
+    if (length < minLength || length >= ownLength || length === last.length) break;
+    const estimate = await estimateAt(planner, length, smallest);
+    if (estimate === undefined) break;
+    const share = shareOf(estimate);
+    if (share <= maxShare) longest = Math.max(longest ?? 0, length);
+    if (share <= 0 || (share >= closeShare && share <= maxShare)) break;
+    exponent = Math.max(minExponent, Math.log(share / last.share) / Math.log(length / last.length));
+    last = { length, share };
+  }
+  return longest;
+}
+
+/** Where temporaries of the weights take most of the memory, the length matters less than in proportion. */
+const minExponent = 0.25;
+
+/** Estimates the same strategy at another length, which is much faster than a search. */
+async function estimateAt(planner: Planner, length: number, { strategy }: Candidate) {
+  // A program may refuse any length. The job's refusal is then still the error to show.
+  const shorter = await withSequenceLength(planner, length).catch(() => undefined);
+  if (shorter === undefined || sequenceLengthOf(shorter) === sequenceLengthOf(planner)) return undefined;
+  const space = shorter.search.spaces.find(({ sharding }) => sharding.includes(strategy.sharding))!;
+  const capped = (name: 'lossChunks' | 'rowChunks') => Math.min(strategy[name], space[name].at(-1)!);
+  return await shorter.search.estimate({
+    ...strategy,
+    lossChunks: capped('lossChunks'),
+    rowChunks: capped('rowChunks'),
+  });
+}
+
+/** Keeps six significant bits, and a multiple of 8, so that the advice is a length that suits tensor cores. */
+function roundDown(length: number): number {
+  const unit = Math.max(8, 2 ** (Math.floor(Math.log2(length)) - 5));
+  return unit * Math.floor(length / unit);
+}
