@@ -99,9 +99,10 @@ export function forward<T>(session: Session, body: () => T, { isPlain = false } 
   using _traces = override(Error, { stackTraceLimit: 100 });
   using _gradients = fixCustomGrad(recording);
   using _kernels = decompose(decompositions);
+  const frozen = new Set(tree.nodes.filter(({ isFrozen }) => isFrozen).map(({ layer }) => layer));
   engine.startTape();
   try {
-    const result = backend.record(recording, () => withTracer({ handle, faster: fasterCall, isPlain }, body));
+    const result = backend.record(recording, () => withTracer({ handle, faster: fasterCall, frozen, isPlain }, body));
     return { result, tape: engine.state.activeTape };
   } finally {
     engine.endTape();

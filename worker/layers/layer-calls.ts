@@ -33,6 +33,8 @@ export interface Tracer {
   handle: CallHandler;
   /** Returns a version of a layer's own `call` with faster kernels, or `stock` itself. */
   faster?: (layer: Layer, stock: Call) => Call;
+  /** The layers that the tree has as frozen. A Sequential calls the layers of its first model without that model. */
+  frozen?: ReadonlySet<Layer>;
   /** Whether layers get the options of plain TensorFlow.js, and not those of Keras. */
   isPlain?: boolean;
 }
@@ -49,6 +51,7 @@ const hooked = new WeakSet<Layer>();
 const frames: Frame[] = [];
 let tracer: Tracer | undefined;
 
+const isFrozenItself = (layer: Layer) => !layer.trainable || tracer?.frozen?.has(layer) === true;
 const isRunning = () => tracer !== undefined || frames.length > 0;
 
 /** Runs `body`, and passes the calls of all layers to `given`. */
@@ -71,7 +74,7 @@ export function hookLayer(layer: Layer): void {
     const own = tracer?.faster?.(layer, stock) ?? stock;
     if (!tracer?.isPlain) return callAsKeras(layer, own, inputs, options ?? {});
     // Plain TensorFlow.js cannot run some normalizations at all. `needsReshaping` knows those.
-    const next = isNormalization(layer) ? computationOf(layer, own, !layer.trainable) : own;
+    const next = isNormalization(layer) ? computationOf(layer, own, isFrozenItself(layer)) : own;
     return tracer.handle({ layer, inputs, options: options as CallOptions }, next);
   };
 }
@@ -85,7 +88,7 @@ function callAsKeras(layer: Layer, stock: Call, given: Tensors, { mask: givenMas
   const inputs = Array.isArray(given) ? list : x;
   const training = others.training ?? caller?.training ?? false;
   const options = { ...others, training, ...(mask && { mask }) };
-  const isFrozen = caller?.isFrozen === true || !layer.trainable;
+  const isFrozen = caller?.isFrozen === true || isFrozenItself(layer);
   const next = computationOf(layer, stock, isFrozen);
   const run = () => {
     frames.push({ layer, training, mask: kerasMaskOf(x), isFrozen });

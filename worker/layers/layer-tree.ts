@@ -7,6 +7,8 @@ export interface LayerNode {
   layer: Layer;
   /** The layer's name, after those of the wrappers and custom layers around it. A cell has the path of its RNN. */
   path: string;
+  /** Whether the layer or anything around it has `trainable: false`. */
+  isFrozen: boolean;
   children: LayerNode[];
   /** The weights of the layer and of all layers inside it. Their order does not depend on `trainable`. */
   weights: PlacedWeight[];
@@ -17,7 +19,7 @@ export interface PlacedWeight {
   /** The layer that created the weight. */
   layer: Layer;
   isTrainable: boolean;
-  /** Whether its layer or one around it has `trainable: false`. A moving average is not trainable even otherwise. */
+  /** The `isFrozen` of the weight's layer. A moving average is never trainable, but is frozen only with its layer. */
   isFrozen: boolean;
 }
 
@@ -76,7 +78,7 @@ function nodeOf(layer: Layer, place: Place): LayerNode {
   };
   if (layer instanceof LayersModel) {
     const children = layer.layers.map(childOf);
-    return { layer, path, children, weights: children.flatMap(({ weights }) => weights) };
+    return { layer, path, isFrozen, children, weights: children.flatMap(({ weights }) => weights) };
   }
 
   const found = new Set([...layersIn(Object.values(layer)), ...(builtInside.get(layer) ?? [])]);
@@ -84,7 +86,7 @@ function nodeOf(layer: Layer, place: Place): LayerNode {
   const children = outermost(
     [...found].filter((inner) => !ancestors.includes(inner) && !isReference(inner)).map(childOf),
   );
-  return { layer, path, children, weights: weightsIn(layer, isFrozen, children) };
+  return { layer, path, isFrozen, children, weights: weightsIn(layer, isFrozen, children) };
 }
 
 /** Leaves out each node whose layer is also inside another node, such as a cell beside its RNN. */

@@ -167,3 +167,15 @@ describe('A layer in a container', () => {
     });
   }
 });
+
+describe('A frozen model that is the first layer of a Sequential', () => {
+  it('keeps its moving averages', async () => {
+    const model = () => {
+      const base = tf.sequential({ layers: [tf.layers.batchNormalization({ inputShape: [2] })] });
+      base.trainable = false;
+      return tf.sequential({ layers: [base, tf.layers.dense({ units: 1 })] });
+    };
+    const { weights } = await trainOwn(model, { x: waves(2 * batchSize), y: waves(batchSize) });
+    assert.deepEqual(weights.slice(0, 8), [1, 1, 0, 0, 0, 0, 1, 1]);
+  });
+});
