@@ -115,6 +115,29 @@ describe('the data plan', () => {
     assert.deepEqual([samples.flat().length, plan.trainingDocuments], [rows.length, null]);
   });
 
+  for (const builtin of ['dpo', 'reward-model'] as const)
+    it(`of ${builtin} has room for each pair whose sides fit the context, and for no other`, async () => {
+      const rows = times(30, (at) => rowOf[builtin](wordOf(at) + 'k'.repeat(at === 0 ? 45 : 30), at));
+      rows.push({ prompt: 'q', chosen: 'k'.repeat(45), rejected: 'z' });
+      const settings = { config: { max_position_embeddings: 40 }, validationSplit: 1 };
+      const { plan, samples, program, parameters } = await open(builtin, rows, settings);
+      assert.deepEqual([plan.sequenceLength, samples.flat().length], [80, 29]);
+      const positions = samples.flat().flatMap(({ x }) => [...(x as Record<string, Int32Array>)['position_ids']!]);
+      assert.equal(Math.max(...positions), 39);
+      assert.equal((await program.model(tf, parameters)).inputs[0]!.shape[1], 80);
+    });
+
+  it('refuses a column of reasoning for a model without a place for it, until columns says what it is', async () => {
+    const rows = times(30, (at) => ({ instruction: wordOf(at), output: 'y', reasoning: 'a note' }));
+    const advice =
+      /set columns: \{ reasoning: reasoning \}, and to train only the answer, columns: \{ reasoning: false \}/;
+    await assert.rejects(open('causal-lm', rows), advice);
+    const lengthWith = async (reasoning: string | false) =>
+      (await open('causal-lm', rows, { data: { path: server.path('rows.jsonl'), columns: { reasoning } } })).plan
+        .sequenceLength!;
+    assert.ok((await lengthWith('reasoning')) > (await lengthWith(false)));
+  });
+
   const completions = times(400, (at) => rowOf['causal-lm'](wordOf(at) + 'k'.repeat(at === 0 ? 60 : 0), at));
 
   it('follows the settings that the user has changed', async () => {

@@ -6,7 +6,7 @@ import { crossEntropies } from '../graph/loss/cross-entropy.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
-import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
+import { openChatTokenizer, openLanguageModel, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
   chatTemplate: z.string().optional(),
@@ -36,7 +36,8 @@ export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
-    const options = { ...(await data.plan(parameters)).shape, packed: true, ...buildOptions(parameters) };
+    const { shape } = await data.plan(parameters);
+    const options = { ...shape, ...(await pairOptions(parameters, shape.sequenceLength)), ...buildOptions(parameters) };
     // If training starts from a LoRA adapter, keep the adapter unmerged in the reference model. The policy shares the
     // reference model's base weights, and merging would change those weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
@@ -45,7 +46,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     reference.name = 'reference';
     reference.trainable = false;
     policy.name = 'policy';
-    const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
+    const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [shape.sequenceLength], dtype: 'int32' }));
     // Dropout would make the policy and the reference differ even when their weights are equal.
     await turnOffDropout([reference, policy]);
     const outputs = [reference, policy].map((model) => model.apply(inputs));

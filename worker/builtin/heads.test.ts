@@ -240,7 +240,7 @@ describe('classifiers and reward models', function () {
             [1, 4],
           ],
           {},
-          /repeat numbers.*problemType: regression/,
+          /lists of one length.*problemType: regression/,
         ],
         [['a', ['a', 'b']], {}, /single values in others.*problemType: multi_label/],
         [[['a'], ['b']], { problemType: 'single_label_classification' }, /has lists.*remove problemType/],
@@ -293,7 +293,7 @@ describe('classifiers and reward models', function () {
     it('asks whether a text that joins other labels is one class', async () => {
       for (const joined of ['a,b', 'b | a', '[a, b]', "('a', 'b')"]) {
         const data = withLabels('a', 'b', joined);
-        await assert.rejects(classify(data), /parts are labels too.*as a list.*single_label_classification/);
+        await assert.rejects(classify(data), /may be several labels.*as a list.*single_label_classification/);
         assert.equal((await classify(data, { problemType: 'single_label_classification' })).classes!.length, 3);
       }
       assert.equal((await classify(withLabels('food', 'food, drink', 'a,b'))).classes!.length, 3);
@@ -331,7 +331,7 @@ describe('classifiers and reward models', function () {
       };
       const cases: [settings: object, labels: unknown[], problemType: string, outputs: number][] = [
         [ranker, [0, 1], several, 1],
-        [ranker, [0, 1, 2], 'single_label_classification', 3],
+        [ranker, ['a', 'b', 'c'], 'single_label_classification', 3],
         [{ ...ranker, problem_type: 'regression' }, [1, 5], 'regression', 1],
       ];
       for (const [settings, labels, problemType, outputs] of cases) {
@@ -408,7 +408,7 @@ describe('classifiers and reward models', function () {
       assert.match((await open('text-classification', { model, data })).summary, /24 kept, 0 cut, 1 dropped/);
       const long = write([...pairs, { prompt: 'q', chosen: 'a'.repeat(30), rejected: 'b' }]);
       const { summary } = await open('reward-model', { model, data: long, sequenceLength: 32 });
-      assert.match(summary, /1 of 13 rows was dropped; the longest has 35 tokens/);
+      assert.match(summary, /1 of 13 rows was dropped; a sequenceLength of 35 would keep all/);
     });
 
     it('reads the same tokens for a reward from every layout of pairs', async () => {

@@ -1,6 +1,5 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, isAbsolute, join, relative } from 'node:path';
-import { isDeepStrictEqual } from 'node:util';
 import { splitHashOf } from '../data/content-split.ts';
 import { type FileRole, isRemote, listOfFiles, openFiles } from '../data/files/files.ts';
 import { namesHeldOutSplit, refuseSplitsAsClasses } from '../data/files/named-splits.ts';
@@ -17,6 +16,7 @@ import { findImageColumns, placeOf, readImage, unpackImages } from '../data/imag
 import { applyTransforms } from '../data/image/pipeline.ts';
 import { mapLabels } from '../data/labels/class-labels.ts';
 import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../data/labels/class-names.ts';
+import { fitsHead } from '../data/labels/label-readings.ts';
 import { emptyTable, type LabelTable, labelSizesOf, labelsOf } from '../data/labels/label-table.ts';
 import { namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
 import { checksumOf, nameOf } from '../data/opened-inputs.ts';
@@ -67,8 +67,8 @@ export function isParquet(location: string): boolean {
 }
 
 /**
- * Returns the classes in the order of the model's outputs. If the data has the base model's classes, their order is
- * kept, so that its head can be reused.
+ * Returns the classes in the order of the model's outputs. If the base model's head names every class, that head is
+ * kept.
  */
 export async function planClasses(
   parameters: ImageParameters,
@@ -77,10 +77,15 @@ export async function planClasses(
 ): Promise<string[]> {
   const { data, classes } = parameters;
   if (classes !== undefined) return classes;
+  const head = { outputs: known, names: known, problemType: undefined, hasBias: true };
   if (isParquet(data)) {
     const { table, labelColumn } = await openParquet(parameters, false);
-    const head = { outputs: [], names: known, problemType: undefined };
-    const stated = { classes, problemType: 'single_label_classification', listFormat: undefined } as const;
+    const stated = {
+      classes,
+      problemType: 'single_label_classification',
+      listFormat: undefined,
+      twins: undefined,
+    } as const;
     const request = { ...stated, labels: labelsOf([table], []), where: `column ${labelColumn}`, labelColumn, head };
     return planTask({ ...request, isCut: false }, saved).outputs;
   }
@@ -89,7 +94,7 @@ export async function planClasses(
   if (saved !== undefined && namesAll(saved.outputs, found)) return saved.outputs;
   checkClassFolders(data, found);
   refuseAlikeClasses(found, data, [known]);
-  return isDeepStrictEqual(known.toSorted(), found.toSorted()) ? known : found;
+  return fitsHead(head, found, false) ? known : found;
 }
 
 /** @param isSeparate whether to open `validationData` instead of `data` */

@@ -260,7 +260,12 @@ describe('the layouts of popular datasets', function () {
       const longest = Number(/a sequenceLength of (\d+) would keep all/.exec(await warningOf(512))![1]);
       assert.equal(await warningOf(longest, longest), '');
       assert.match(await warningOf(longest), /would keep all/);
-      assert.match(await warningOf(longest - 1), /was cut; the longest has \d+ tokens.*the model takes at most/);
+      // Only each side of a pair has to fit the context.
+      const tooShort = name === 'dpo' ? 20 : longest - 1;
+      assert.match(
+        await warningOf(tooShort),
+        /was cut; (the longest has \d+ tokens|one side).*the model takes at most/,
+      );
     }
   });
 

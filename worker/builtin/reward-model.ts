@@ -6,7 +6,7 @@ import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-
 import { defineTraining, type IndexedDataset, type SumAndCount } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
-import { openScorer, textData, textParameters } from './text.ts';
+import { openScorer, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
   chatTemplate: z.string().optional(),
@@ -46,8 +46,7 @@ export default defineTraining<Parameters, Targets>({
     const { sequenceLength, maxDocuments: pairs = 1 } = (await data.plan(parameters)).shape;
     const isRewardModel = isTextClassifier(config) && labelsOfConfig(config).length === 1;
     const model = build(tf, {
-      sequenceLength,
-      packed: true,
+      ...(await pairOptions(parameters, sequenceLength)),
       maxDocuments: 2 * pairs,
       labels: isRewardModel ? labelsOfConfig(config) : ['reward'],
       // A pipeline then returns the reward itself, instead of its sigmoid.

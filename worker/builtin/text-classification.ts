@@ -6,7 +6,7 @@ import { normalizedLabel } from '../data/labels/class-names.ts';
 import { listFormats } from '../data/labels/label-readings.ts';
 import { type Labels, labelSizesOf, labelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
 import { targetsOf } from '../data/labels/label-targets.ts';
-import { planTask, type Task } from '../data/labels/task.ts';
+import { planTask, type SavedTask, type Task } from '../data/labels/task.ts';
 import { sourceOf } from '../data/tokenizer/tokenizer.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
@@ -39,38 +39,53 @@ const schema = textParameters.extend({
 type Parameters = z.output<typeof schema>;
 
 const data = textData<Parameters>({
-  corpusOptions: async (parameters) => ({
-    tokenizer: (await openScorer(parameters)).model.tokenizer,
-    format: 'classification',
-    column: parameters.textColumn,
-    labels: {
-      column: parameters.labelColumn,
-      pairColumn: parameters.textPairColumn,
-      problemType: parameters.problemType,
-      allowed: parameters.classes && [
-        ...parameters.classes.map(normalizedLabel),
-        ...indicesOf(parameters.classes),
-        noLabel,
-      ],
-    },
-  }),
+  async corpusOptions(parameters) {
+    const { textColumn, labelColumn, textPairColumn, problemType, classes } = parameters;
+    const { model } = await openScorer(parameters);
+    const names = (classes ?? pretrainedLabels(model.config) ?? []).map(normalizedLabel);
+    return {
+      tokenizer: model.tokenizer,
+      format: 'classification',
+      column: textColumn,
+      labels: { column: labelColumn, pairColumn: textPairColumn, problemType, hasClasses: classes !== undefined },
+      knownLabels: classes
+        ? { names: [...names, ...indicesOf(classes), noLabel], areAll: true }
+        : { names, areAll: false },
+    };
+  },
   async settings(parameters) {
     const { isDecoder } = await openScorer(parameters);
     return { packing: isDecoder && parameters.packing, cutLength: await modelMaxLength(parameters) };
   },
   async decide(parameters, { sources }, kept) {
     if (kept.layouts === undefined) for (const source of sources) refuseUnusedPair(parameters, source);
-    const { config } = (await openScorer(parameters)).model;
+    const {
+      model: { config },
+      isDecoder,
+    } = await openScorer(parameters);
     const outputs = isTextClassifier(config) ? labelsOfConfig(config) : [];
-    const head = { outputs, names: pretrainedLabels(config) ?? [], problemType: config['problem_type'] };
-    const { classes, problemType, listFormat, labelColumn } = parameters;
-    const where = `column ${labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
-    const labels = labelsOfSources(sources);
-    const request = { labels, where, labelColumn, classes, problemType, listFormat, head, isCut: isCut(parameters) };
-    return { task: planTask(request, kept.task) };
+    const names = outputs.length > 0 ? (pretrainedLabels(config) ?? []) : [];
+    const head = { outputs, names, problemType: config['problem_type'], hasBias: !isDecoder };
+    const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
+    const request = {
+      labelColumn: parameters.labelColumn,
+      classes: parameters.classes,
+      problemType: parameters.problemType,
+      listFormat: parameters.listFormat,
+      where: `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`,
+      labels: labelsOfSources(sources),
+      scores: training.map(({ scores }) => scores),
+      twins: training.find(({ twins }) => twins)?.twins,
+      head,
+      isCut: isCut(parameters),
+    };
+    const task = planTask(request, kept.task);
+    if (kept.layouts === undefined && task.reading === 'score')
+      for (const source of sources) refuseHiddenScores(source);
+    return { task };
   },
   async samples(parameters, plan, text, split) {
-    const { outputs: classes, ...problem } = plan.task as Task;
+    const { outputs: classes, scale: _, ...problem } = plan.task as Task;
     const written = withItemsOfLists(labelsOfSources(text.sources));
     const areClassesGiven = parameters.classes !== undefined;
     const common = {
@@ -108,9 +123,16 @@ export default defineTraining({
   model: async (tf, parameters) => {
     const { model, isDecoder } = await openScorer(parameters);
     const { shape, task } = await data.plan(parameters);
-    const { outputs, problemType } = task ?? assumedTask(parameters);
+    const { outputs, problemType, scale }: SavedTask = task ?? assumedTask(parameters);
     const packing = isDecoder && { packed: true, maxDocuments: shape.maxDocuments ?? 1 };
-    return model.build(tf, { ...shape, ...packing, labels: outputs, problemType, ...buildOptions(parameters) });
+    return model.build(tf, {
+      ...shape,
+      ...packing,
+      labels: outputs,
+      problemType,
+      scoreScale: scale,
+      ...buildOptions(parameters),
+    });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   objectiveOf,
@@ -165,4 +187,11 @@ function refuseUnusedPair({ textPairColumn }: Parameters, { source, corpus }: Op
   if (unused === undefined || (textPairColumn ?? source.columns?.[pairColumn]) !== undefined) return;
   const advice = `to classify both texts, set textPairColumn: ${unused}; to ignore it, set textPairColumn: false`;
   throw new ProgramError('badData', `the column ${unused} looks like the second text of a pair; ${advice}`);
+}
+
+/** Published test splits hide their labels behind -1. */
+function refuseHiddenScores({ source, corpus: { scores } }: OpenedSource): void {
+  if (scores.length === 0 || scores.some((score) => score !== -1)) return;
+  const advice = 'if that means no label, use a split that has scores; if it is a score, add rows with other scores';
+  throw new ProgramError('badData', `all rows of ${source.path} have the label -1; ${advice}`);
 }

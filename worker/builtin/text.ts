@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { type Corpus, usesChatTemplate } from '../data/corpus/corpus.ts';
 import { hasPairs, rowLengthsOf, type SampleOptions } from '../data/corpus/samples.ts';
-import { type CorpusOptions, openCorpus, refuseFlagsAsLabel } from '../data/corpus/text-dataset.ts';
+import { type CorpusOptions, openCorpus, refuseUnclearColumns } from '../data/corpus/text-dataset.ts';
 import { type DataFile, type FileRole, openFiles } from '../data/files/files.ts';
 import { textExtensions } from '../data/files/rows.ts';
 import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
@@ -19,6 +19,7 @@ import {
 import { type Division, divide, groupedHashes, type Split, type SplitRule, splitOf } from '../data/plan/split.ts';
 import { addSummary, dataScope, sharedAcrossThreads, type TrainingText } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
+import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { causalModelTypes, contextLengthOf, modelError } from '../models/hugging-face/config.ts';
 import { classesOfModel } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier } from '../models/hugging-face/select-head.ts';
@@ -64,6 +65,11 @@ export async function openScorer(parameters: Parameters) {
 }
 
 export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;
+
+/** The options of `build` for samples that hold pairs, each side of which is a sequence of its own. */
+export async function pairOptions(parameters: Parameters, sequenceLength: number): Promise<BuildOptions> {
+  return { sequenceLength, packed: true, maxDocumentLength: Math.min(sequenceLength, await contextOf(parameters)) };
+}
 
 interface LocatedSource {
   source: Source;
@@ -117,7 +123,7 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
 
   async function decide(parameters: P, kept: DataPlan, sources: OpenedSource[]): Promise<TextPlan> {
     const corpora = sources.map(({ corpus }) => corpus);
-    if (kept.layouts === undefined) for (const corpus of corpora) refuseFlagsAsLabel(corpus, true);
+    if (kept.layouts === undefined) for (const corpus of corpora) refuseUnclearColumns(corpus, true);
     const settings = {
       ...(await program.settings(parameters)),
       sequenceLength: parameters.sequenceLength,
@@ -175,7 +181,8 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
   };
 }
 
-const contextOf = async (parameters: Parameters) => contextLengthOf((await openModel(parameters)).config) ?? Infinity;
+const contextOf = async (parameters: Parameters): Promise<number> =>
+  contextLengthOf((await openModel(parameters)).config) ?? Infinity;
 
 /** Lists the files of each source. Those of `validationData` are left out of a folder of `data`. */
 async function locateSources(

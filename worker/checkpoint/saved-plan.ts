@@ -32,6 +32,8 @@ function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']):
   const isFirstRelease = !aspects['defaults'];
   return dataPlanSchema.parse({
     layouts: [],
+    // Both sides of a pair had to fit into the context together.
+    maxLength: config['max_position_embeddings'] ?? config['n_positions'],
     ...(others.length === 0 && { sequenceLength: length }),
     ...((isFirstRelease || aspects['longRows'] === 'cut') && { cutsRows: true }),
     ...(outputs && { task: { problemType: config['problem_type'] ?? 'single_label_classification', outputs } }),

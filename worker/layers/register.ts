@@ -15,6 +15,7 @@ import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
 import { RoutedExperts } from './routed-experts.ts';
 import { Scale } from './scale.ts';
+import { ScoreScaling } from './score-scaling.ts';
 import { Split } from './split.ts';
 import { SwiGlu } from './swi-glu.ts';
 import { TiedOutputHead } from './tied-output-head.ts';
@@ -35,6 +36,7 @@ export const layerClasses = {
   rmsNormalization: RmsNormalization,
   routedExperts: RoutedExperts,
   scale: Scale,
+  scoreScaling: ScoreScaling,
   split: Split,
   swiGlu: SwiGlu,
   tiedOutputHead: TiedOutputHead,

@@ -13,6 +13,7 @@ import type { PositionEmbeddingOptions } from '../layers/position-embedding.ts';
 import type * as registered from '../layers/register.ts';
 import type { RmsNormalizationOptions } from '../layers/rms-normalization.ts';
 import type { RoutedExpertsOptions, RoutingOptions } from '../layers/routed-experts.ts';
+import type { ScoreScalingOptions } from '../layers/score-scaling.ts';
 import type { SplitOptions } from '../layers/split.ts';
 import type { TiedOutputHeadOptions } from '../layers/tied-output-head.ts';
 import type { TrainableTokensEmbeddingOptions, TrainableTokensHeadOptions } from '../layers/trainable-tokens.ts';
@@ -345,6 +346,11 @@ export function classTokenPooling(settings: LayerOptions = {}): Layer {
 /** @internal Selects the hidden state of each document's last token that is not padding. It takes `[x, ids]`. */
 export function lastTokenPooling(settings: LastTokenPoolingOptions): Layer {
   return create('lastTokenPooling', settings, { padTokenId: integer(0), maxDocuments: integer(1).optional() });
+}
+
+/** @internal Multiplies standardized scores by `deviations`, and adds `means`. */
+export function scoreScaling(settings: ScoreScalingOptions): Layer {
+  return create('scoreScaling', settings, { means: z.array(z.number()), deviations: z.array(z.number()) });
 }
 
 /** @internal Maps token ids to RoBERTa's positions, which skip the padding and start at `padTokenId` + 1. */

@@ -15,6 +15,14 @@ export type Dtype = (typeof dtypes)[number];
  */
 export type Origin = 'base' | 'adapter' | 'new';
 
+/** The mean and the standard deviation of the scores, for each output of a regression. */
+export interface ScoreScale {
+  /** All must be 0 if the head has no bias, as a decoder's has not. */
+  means: number[];
+  /** All must be positive. */
+  deviations: number[];
+}
+
 /** How a weight is stored in a PyTorch state dict. */
 export interface WeightMapping {
   /** The name in Hayate's checkpoints. */
@@ -52,6 +60,8 @@ export interface WeightMapping {
   adapts?: string;
   /** The alpha / rank of a LoRA matrix. Set only if it differs from the adapter's default. */
   scale?: number;
+  /** Set for a head that learns standardized scores. Files have weight × deviation + mean, for each output. */
+  scoreScale?: ScoreScale;
   /** Set if only some tokens are trained. This weight then replaces their rows in the embedding or output head. */
   tokenIds?: readonly number[];
   /** Set if a pretrained LoRA adapter is merged into this weight during loading. */

@@ -215,6 +215,11 @@ export class ChatTemplate {
     ];
   }
 
+  /** Whether the template has a place for reasoning. */
+  get hasThoughts(): boolean {
+    return this.#selectDialect({}).hasThoughts;
+  }
+
   /** Lists the chat's template variables and message keys that have no effect on the rendered text. */
   unusedKeys({ turns, variables }: Chat): string[] {
     const keys = new Map<string, { role: string; key: string }>();

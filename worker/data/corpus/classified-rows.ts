@@ -1,3 +1,4 @@
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { textOf } from '../../errors/program-error.ts';
 import type { ProblemType } from '../../program/pretrained.ts';
 import { unboxed } from '../files/python-values.ts';
@@ -12,10 +13,18 @@ export interface LabelFormat {
   /** The column of the second text, or false if there is none. Undefined if the user has not said. */
   pairColumn?: string | false | undefined;
   problemType?: ProblemType | undefined;
-  /** The labels that the user's classes allow. */
-  allowed: readonly string[] | undefined;
+  /** Whether the user has listed the classes. */
+  hasClasses?: boolean;
+  known?: KnownLabels | undefined;
   /** Whether the file names its classes, so that a label is a name even if it looks like a score or a list. */
   isNamed?: boolean;
+}
+
+/** The labels that are classes, even if they look like scores or lists. */
+export interface KnownLabels {
+  names: readonly string[];
+  /** Whether a row with any other class is corrupt. */
+  areAll: boolean;
 }
 
 /** The standard name of the column with a pair's second text. */
@@ -26,6 +35,8 @@ export interface RowLabel {
   label: string;
   /** The label as a number, or NaN. */
   score: number;
+  /** The spelling of a number that is written as a string. */
+  spelling?: string;
 }
 
 /** @throws ProgramError if the row has a label for each token */
@@ -41,7 +52,7 @@ export function classifiedRow(cells: Cells, textColumn: string, format: LabelFor
 }
 
 /** Throws if the label is missing, or does not fit `format`. */
-function labelOf(cells: Cells, { column, allowed, problemType, isNamed }: LabelFormat): RowLabel {
+function labelOf(cells: Cells, { column, known, problemType, isNamed }: LabelFormat): RowLabel {
   const value = cells.get(column) ?? '';
   const isSingleLabel = problemType === 'single_label_classification';
   if (Array.isArray(value)) {
@@ -54,19 +65,20 @@ function labelOf(cells: Cells, { column, allowed, problemType, isNamed }: LabelF
   const score = isNumber(label) ? Number(label) : Number.NaN;
   if (Math.abs(Math.fround(score)) === Infinity && problemType === 'regression')
     throw cells.error(column, 'is too large');
-  const isAllowed = allowed !== undefined && classNamed(label, allowed) !== undefined;
-  const isName = isNamed || isAllowed || isSingleLabel;
+  const isKnown = isNamed || (known !== undefined && classNamed(label, known.names) !== undefined);
+  const isName = isKnown || isSingleLabel;
   if (!isName && listInText.test(label)) return listOf(itemsInText(label));
   if (problemType === 'regression') {
     if (Number.isNaN(score)) throw cells.error(column, 'is not a number');
     return { label: anyScore, score };
   }
-  if (allowed !== undefined && !isAllowed)
+  if (known?.areAll && !isKnown)
     throw new Error(
-      `column ${column} is ${textOf(value)}, and not ${textOf(allowed)}; correct it, or add it to classes`,
+      `column ${column} is ${textOf(value)}, and not ${textOf(known.names)}; correct it, or add it to classes`,
     );
   const isFraction = Number.isFinite(Math.fround(score)) && !Number.isInteger(score);
-  return { label: isFraction && !isName ? anyScore : label, score };
+  const isSpelled = typeof value === 'string' && !Number.isNaN(score);
+  return { label: isFraction && !isName ? anyScore : label, score, ...(isSpelled && { spelling: label }) };
 }
 
 /** Returns the empty string for a value that is missing or is no scalar. */
@@ -83,6 +95,9 @@ const listOf = (items: readonly string[]): RowLabel => ({ label: listLabel(items
 const listInText = /^\[\s*((['"\d]|-\d|true\b|false\b).*)?\]$/is;
 
 function itemsInText(list: string): string[] {
+  const json = parseOptional(list);
+  // Numbers keep their spelling, because that may be the name of a class.
+  if (Array.isArray(json) && json.every((item) => typeof item === 'string')) return json.map(normalizedLabel);
   const matches = list.slice(1, -1).matchAll(/'([^']*)'|"([^"]*)"|[^\s,]+/g);
   // NumPy writes the float 1 as `1.`.
   return Array.from(matches, ([bare, single, double]) => normalizedLabel(single ?? double ?? bare.replace(/\.$/, '')));

@@ -23,6 +23,10 @@ export interface Description extends Layout, Pick<LabelTable, 'labels' | 'classL
   unused: string[];
   /** A file whose unused column `label` has only true and false, so that it may mark the rows to train. */
   fileWithFlags?: string | undefined;
+  /** A column that is trained as reasoning, although the user has not named it, and the model has no place for it. */
+  unaskedColumn?: string | undefined;
+  /** Two labels that spell one number differently. */
+  twins?: [string, string] | undefined;
   /** The number of rows with each remark, such as `with an empty answer`. */
   remarks: Record<string, number>;
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */

@@ -59,7 +59,7 @@ export interface SourceOptions extends Omit<DocumentOptions, 'format'> {
   /** Whether the user has set a chat template, which then applies to prompts that are strings. */
   appliesTemplate?: boolean | undefined;
   /** Set for `classification`. */
-  labels?: LabelFormat;
+  labels?: LabelFormat | undefined;
   /** Whether a model scores each side of a preference pair as a whole, instead of predicting its tokens. */
   scoresPairs?: boolean;
   /** The layout that the source has had so far. It decides wherever a file allows several. */
@@ -123,6 +123,20 @@ export function columnsOf({ format, column, promptColumn, labels, columns = {} }
   const second = labels?.pairColumn ?? (columns[pairColumn] && pairColumn);
   const needed = format === 'text' || labels ? [column ?? 'text', second || [], labels?.column ?? []].flat() : all;
   return [...new Set(needed.flatMap((name) => (name in columns ? columns[name] || [] : name)))];
+}
+
+/** The sets of columns of which a file needs one, by the names that they have in the file. */
+export function neededColumnsOf({ format, column, promptColumn, labels, columns = {} }: SourceOptions): string[][] {
+  const completions = column === undefined ? ['completion', 'text'] : [column];
+  const sets = {
+    messages: column === undefined ? [['messages'], ['conversations']] : [[column]],
+    'prompt-completion': completions.map((completion) => [promptColumn ?? 'prompt', completion]),
+    alpaca: [['instruction', 'output']],
+    text: [[column ?? 'text']],
+  };
+  const others = { preference: [pairColumns], classification: [[column ?? 'text', labels?.column ?? 'label']] };
+  const needed = format === undefined ? Object.values(sets).flat() : { ...sets, ...others }[format];
+  return needed.map((names) => names.map((name) => columns[name] || name));
 }
 
 /**

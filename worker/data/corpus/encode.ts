@@ -3,11 +3,13 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { beginsWith } from '../chat/chat-answer.ts';
 import type { TemplateTokens, Variables } from '../chat/chat-dialect.ts';
 import { ChatTemplate, type LabelledText } from '../chat/chat-template.ts';
-import { type Chat, commonLength, flagOf, promptLengthOf } from '../chat/messages.ts';
+import { type Chat, commonLength, flagOf, promptLengthOf, reasoningKeys } from '../chat/messages.ts';
+import { reasoningRemark } from '../chat/remarks.ts';
 import { splitHashOf } from '../content-split.ts';
 import { joinTexts } from '../tokenizer/special-tokens.ts';
 import { sourceOf } from '../tokenizer/tokenizer.ts';
 import { Cells, checked } from './cells.ts';
+import type { KnownLabels } from './classified-rows.ts';
 import {
   type Document,
   type Example,
@@ -28,6 +30,8 @@ export interface EncodeSettings extends TemplateTokens {
   vocabSize?: number;
   chatTemplate: string | undefined;
   assistantOnlyLoss: boolean;
+  /** Set here, and not with each request, because there may be thousands. */
+  knownLabels?: KnownLabels | undefined;
 }
 
 export interface EncodedRow {
@@ -47,6 +51,10 @@ export interface EncodedRow {
   label?: string;
   /** The label as a number, or the margin of a scored pair. */
   score?: number;
+  /** The spelling of a label that is a number in a string. */
+  spelling?: string | undefined;
+  /** The column that the row's reasoning is from, if neither the user nor the model has asked for reasoning. */
+  unaskedColumn?: string | undefined;
   /** Set if the prompt is a string outside a chat. It is `templated` if it has a special token. */
   prompt?: 'plain' | 'templated';
   /** The summary counts the rows that have each remark. */
@@ -91,7 +99,8 @@ export class Encoder {
   encodeRow(row: unknown, rowFormat: RowFormat): EncodedRow {
     const { format } = rowFormat;
     const cells = new Cells(row, rowFormat);
-    const example = exampleOf(cells, { ...rowFormat, template: this.#chatTemplate });
+    const labels = rowFormat.labels && { ...rowFormat.labels, known: this.#settings.knownLabels };
+    const example = exampleOf(cells, { ...rowFormat, labels, template: this.#chatTemplate });
     const encoded = this.#encodeExample(example, cells.unused, rowFormat.scoresPairs === true);
     const remarks = [remarkOn(example) ?? []].flat();
     if (format === 'text' || format === 'classification' || example.kind === 'untrained')
@@ -101,6 +110,7 @@ export class Encoder {
     const prompt = mayBeChat(format) && !rowFormat.layout?.hasChats && cells.peek('prompt');
     return {
       ...encoded,
+      unaskedColumn: this.#unaskedColumnOf(cells, example),
       ...(typeof prompt === 'string' && {
         prompt: sourceOf(this.#tokenizer)?.specialPattern?.test(prompt) ? 'templated' : 'plain',
       }),
@@ -113,12 +123,19 @@ export class Encoder {
     };
   }
 
+  #unaskedColumnOf(cells: Cells, example: Example): string | undefined {
+    const column = reasoningKeys.find((name) => cells.remarks.has(reasoningRemark(name)) && !cells.isMapped(name));
+    const promptOpensThought = example.kind === 'completion' && example.prompt.trimEnd().endsWith('<think>');
+    if (column === undefined || promptOpensThought) return undefined;
+    return this.#settings.chatTemplate !== undefined && this.#chatTemplate().hasThoughts ? undefined : column;
+  }
+
   #encodeExample(example: Example, unused: string[], scoresPairs: boolean): Omit<EncodedRow, 'remarks'> {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
     const splitHash = splitHashOf(splitTextOf(example));
     if (example.kind === 'classified') {
-      const { label, score } = example;
-      return { sequences: [this.#classified(example)], rejected: 0, unused, splitHash, label, score };
+      const { label, score, spelling } = example;
+      return { sequences: [this.#classified(example)], rejected: 0, unused, splitHash, label, score, spelling };
     }
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
     const chats = documents.filter(isChat);

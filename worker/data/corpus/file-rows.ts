@@ -9,6 +9,7 @@ import {
   columnsOf,
   detectFormat,
   exampleOf,
+  neededColumnsOf,
   optionalColumns,
   type RowFormat,
   type SourceOptions,
@@ -40,13 +41,11 @@ export async function* fileRows(
     new ProgramError('badData', `${name} ${explainColumns(present, options)}`);
   let ofFile: Pick<FileRow, 'rowFormat' | 'first'> | undefined;
   let offset = 0;
-  for await (const row of readRows(file, {
-    columns: columnsOf(options),
-    sampleBy,
-    labelColumn,
-    noColumnsError,
-    skip,
-  })) {
+  // A class may be named `1,5`.
+  const mayBeScore = labels?.problemType !== 'single_label_classification' && !labels?.hasClasses;
+  const numberColumns = [(mayBeScore && labelColumn) || [], columns?.['margin'] || 'margin'].flat();
+  const wanted = { columns: columnsOf(options), neededColumns: neededColumnsOf(options), numberColumns, labelColumn };
+  for await (const row of readRows(file, { ...wanted, sampleBy, noColumnsError, skip })) {
     ofFile ??= resolveFile(row, options, skip);
     if (ofFile !== undefined) yield Object.assign(row, ofFile, { offset: offset++ });
   }
@@ -58,7 +57,7 @@ function resolveFile(row: Row, options: SourceOptions, skip: (row: SkippedSample
   const missing = missingMappedColumn(options, file, namesOf(value), optionalColumns);
   if (missing !== undefined) throw missing;
   // A label that the file itself names is never corrupt.
-  const named = options.labels && classNames && { labels: { ...options.labels, allowed: undefined, isNamed: true } };
+  const named = options.labels && classNames && { labels: { ...options.labels, isNamed: true } };
   let problem: SkippedSample;
   try {
     const format = detectFormat(value, options);

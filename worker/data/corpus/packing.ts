@@ -14,7 +14,12 @@ export interface CorpusIndex extends SequenceIndex {
   rows: Uint32Array;
   /** One of {@link sequenceKinds} for each sequence. */
   kinds: Uint32Array;
+  /** The most tokens that the model takes in one sequence. A sample with a pair may be longer. Default: no limit. */
+  contextLength?: number | undefined;
 }
+
+/** The needed length of a pair with a side that exceeds the model's context. No sample is as long. */
+export const neverFits = 2 ** 32 - 1;
 
 export interface PackingRequest {
   sequenceLength: number;
@@ -136,13 +141,20 @@ export function countSamples(rows: SequenceIndex, request: PackingRequest): numb
  * Returns the `sequenceLength` that each row needs to stay whole: that of its longest sequence, or for a preference
  * pair that of all its sequences. Plain text needs 0, because it is split over several samples.
  */
-export function neededLengths({ ends, rows, kinds }: CorpusIndex, numRows: number, arePairs: boolean): Uint32Array {
-  const needed = new Uint32Array(shared(numRows, 4));
+export function neededLengths(
+  corpus: CorpusIndex & { numRows: number; isScored: boolean },
+  arePairs: boolean,
+): Uint32Array {
+  const { ends, rows, kinds, firstLabels, isScored, contextLength = Infinity } = corpus;
+  const needed = new Uint32Array(shared(corpus.numRows, 4));
   ends.forEach((end, at) => {
     if (kinds[at] === sequenceKinds.text) return;
     const length = end - (ends[at - 1] ?? 0) - 1;
     const row = rows[at]!;
-    needed[row] = arePairs ? needed[row]! + length : Math.max(needed[row]!, length);
+    // A scored pair is one sequence, whose first label marks the start of the rejected side.
+    const sideLength = isScored ? Math.max(firstLabels[at]!, length - firstLabels[at]!) : length;
+    if (!arePairs) needed[row] = Math.max(needed[row]!, length);
+    else needed[row] = sideLength > contextLength ? neverFits : Math.min(neverFits, needed[row]! + length);
   });
   return needed;
 }
@@ -158,7 +170,7 @@ export interface PairPlan extends PackingPlan {
  * pairs instead of sequences. If a pair is too long, its longer answer is truncated first.
  */
 export function planPairs(
-  { ends, firstLabels, rows, kinds }: CorpusIndex,
+  { ends, firstLabels, rows, kinds, contextLength = Infinity }: CorpusIndex,
   { sequenceLength, includes, drops }: Pick<PackingRequest, 'sequenceLength' | 'includes' | 'drops'>,
 ): PairPlan {
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0, maxDocuments: 2 };
@@ -180,7 +192,7 @@ export function planPairs(
     const fitting = answers.map((answer, side) => {
       let room = Math.max(Math.floor(sequenceLength / 2), sequenceLength - whole[1 - side]!);
       return answer.flatMap((at) => {
-        const length = Math.min(room, lengthOf(at));
+        const length = Math.min(room, lengthOf(at), contextLength);
         room -= length;
         return firstLabels[at]! > length ? [] : { start: ends[at - 1] ?? 0, length };
       });

@@ -3,15 +3,13 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { remarks } from '../chat/remarks.ts';
 import { type DataFile, emptyDataset } from '../files/files.ts';
 import { normalizedLabel } from '../labels/class-names.ts';
-import { isList, labelIdOf } from '../labels/label-table.ts';
+import { isList, labelIdOf, maxClasses } from '../labels/label-table.ts';
 import type { SkippedSample } from '../sample-error.ts';
 import { type Description, indexEntries, rowHashOf } from './corpus-index.ts';
 import type { SourceOptions, TextFormat } from './documents.ts';
 import type { EncodedRow } from './encode.ts';
 import { type FileRow, missingMappedColumn, namesOf } from './file-rows.ts';
 
-/** The limit on distinct class labels. A column with more values probably holds something else, such as an id. */
-const maxClasses = 10_000;
 /** The limit on distinct lists of labels, each of which every thread holds in memory. */
 const maxLists = 1_000_000;
 const maxUnusedNames = 64;
@@ -31,6 +29,10 @@ export class RowCounter {
   readonly #unusedLabels = new Map<boolean | 'other', string>();
   /** The columns that the option `columns` names, and that no row has had so far. */
   readonly #unseen: Set<string>;
+  /** The first spelling of each number, for as many numbers as there may be classes. */
+  readonly #spellings = new Map<number, string>();
+  #twins: Description['twins'];
+  #unaskedColumn: string | undefined;
   #first: FileRow | undefined;
   #numRows = 0;
   #checksum = 0;
@@ -64,6 +66,8 @@ export class RowCounter {
     const { label, prompt, unusedLabel } = encoded;
     for (const name of encoded.unused) if (this.#unused.size < maxUnusedNames) this.#unused.add(name);
     for (const remark of encoded.remarks) this.#remarks[remark] = (this.#remarks[remark] ?? 0) + 1;
+    this.#unaskedColumn ??= encoded.unaskedColumn;
+    if (encoded.spelling !== undefined) this.#countSpelling(encoded.spelling);
     if (prompt !== undefined) this.#prompts[prompt] += 1;
     if (unusedLabel !== undefined && !this.#unusedLabels.has(unusedLabel)) this.#unusedLabels.set(unusedLabel, file);
     if (encoded.score && label === undefined)
@@ -74,6 +78,13 @@ export class RowCounter {
     if (label !== undefined) this.#checksum = crc32(String(rowHash), this.#checksum);
     const labelId = label === undefined ? 0 : this.#labelIdOf(label);
     return indexEntries(encoded, rowFormat.format, { row: this.#numRows++, rowHash, labelId, fileIndex, offset });
+  }
+
+  #countSpelling(spelling: string): void {
+    const other = this.#spellings.get(Number(spelling));
+    if (other === undefined && this.#spellings.size < maxClasses) this.#spellings.set(Number(spelling), spelling);
+    // Ids of more than 15 digits can round to one number.
+    else if (other !== undefined && other !== spelling && spelling.length <= 15) this.#twins ??= [other, spelling];
   }
 
   #labelIdOf(label: string): number {
@@ -110,6 +121,8 @@ export class RowCounter {
       numRows: this.#numRows,
       unused: [...this.#unused],
       fileWithFlags: this.#unusedLabels.has('other') ? undefined : this.#unusedLabels.get(false),
+      unaskedColumn: this.#unaskedColumn,
+      twins: this.#twins,
       remarks: this.#remarks,
       checksum: this.#checksum,
       labels: [...this.#labels.keys()],

@@ -8,6 +8,7 @@ import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import {
   neededLengths,
+  neverFits,
   type PackingPlan,
   type PackingRequest,
   type PairPlan,
@@ -103,15 +104,19 @@ export function numberPadding(
   { tokenizer, sequenceLength }: SampleOptions,
 ): void {
   const step = dependsOnRowLength(tokenizer, sequenceLength) ? 0 : 1;
-  for (let at = start; at < positions.length; at++) positions[at] = Math.max(1, positions[at - 1]! + step);
+  // A sample with a pair may be longer than the table of positions.
+  const last = (tokenizer.contextLength ?? Infinity) - 1;
+  for (let at = start; at < positions.length; at++)
+    positions[at] = Math.max(1, Math.min(last, positions[at - 1]! + step));
 }
 
 export const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The {@link neededLengths} of a corpus's rows. */
 export const rowLengthsOf = (corpus: Corpus): Uint32Array =>
-  sharedAcrossThreads(JSON.stringify(['row lengths', corpus.checksum, corpus.numRows, corpus.formats]), () =>
-    neededLengths(corpus, corpus.numRows, hasPairs(corpus)),
+  sharedAcrossThreads(
+    JSON.stringify(['row lengths', corpus.checksum, corpus.numRows, corpus.formats, corpus.contextLength]),
+    () => neededLengths(corpus, hasPairs(corpus)),
   );
 
 /** Concatenates the tokens of all rows and cuts them into samples of `sequenceLength`, ignoring row boundaries. */
@@ -205,8 +210,14 @@ export function report(
   const rows = formatCount(numRows, 'row');
   const isSplit = kept + cut + dropped + unlabelled > numRows - untrained;
   const units = isSplit ? formatCount(kept + cut + dropped, 'sequence') : rows;
-  const isTooShort = longest > sequenceLength && corpus.formats.join() !== 'text' && cut + dropped > 0;
-  const advice = adviceOnLength(longest, options);
+  const exceedsContext = hasPairs(corpus)
+    ? rowLengthsOf(corpus).some((length, row) => length === neverFits && includes(row))
+    : longest > (tokenizer.contextLength ?? Infinity);
+  const isTooShort =
+    (longest > sequenceLength || exceedsContext) && corpus.formats.join() !== 'text' && cut + dropped > 0;
+  const advice = exceedsContext
+    ? adviceOnContext(longest, hasPairs(corpus), options)
+    : `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
   // A row that is left out has no split hash, and so is never held out.
   const remarked = Object.entries(isHeldOut ? {} : corpus.remarks);
   const leftOut = remarked.filter(([remark]) => leavingOut.includes(remark));
@@ -264,11 +275,15 @@ export function report(
   });
 }
 
-/** Suggests the length that would keep all rows whole, unless the model would refuse that length. */
-function adviceOnLength(longest: number, { sequenceLength, tokenizer, neverCuts }: SampleOptions): string {
-  const { contextLength = Infinity } = tokenizer;
-  if (longest <= contextLength) return `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
-  const lengths = `the longest has ${longest} tokens, sequenceLength is ${sequenceLength}`;
+function adviceOnContext(
+  longest: number,
+  arePairs: boolean,
+  { sequenceLength, tokenizer, neverCuts }: SampleOptions,
+): string {
+  const { contextLength } = tokenizer;
+  const lengths = arePairs
+    ? 'one side of a pair is too long'
+    : `the longest has ${longest} tokens, sequenceLength is ${sequenceLength}`;
   const advice = 'to keep all, shorten the rows, or use a model with a longer context';
   const cutting = neverCuts ? `; to cut the long rows instead, set sequenceLength: ${sequenceLength}` : '';
   return `${lengths}, and the model takes at most ${contextLength}; ${advice}${cutting}`;

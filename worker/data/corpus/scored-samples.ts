@@ -8,7 +8,7 @@ import { sourceOf } from '../tokenizer/tokenizer.ts';
 import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import { packRows, type SequenceCounts } from './packing.ts';
-import { idOf, keyOf, numberPadding, report, type SampleOptions } from './samples.ts';
+import { idOf, keyOf, numberPadding, report, rowLengthsOf, type SampleOptions } from './samples.ts';
 
 /* The samples of models that score whole texts: classifiers and reward models. Each row is at most one sequence. */
 
@@ -133,7 +133,8 @@ export function classifiedSamples(
 export function rankedSamples(corpus: Corpus, options: SampleOptions, slots: number) {
   const { sequenceLength } = options;
   const included = includedOf(corpus, options);
-  const pairs = included.filter((at) => lengthOf(corpus, at) <= sequenceLength);
+  const needed = rowLengthsOf(corpus);
+  const pairs = included.filter((at) => needed[corpus.rows[at]!]! <= sequenceLength);
   const { numSamples, sequencesOf } = packed(corpus, pairs, options);
   const first = () => {
     const { ids, firstEnd } = readSequence(corpus, pairs[0]!);

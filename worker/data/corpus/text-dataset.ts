@@ -9,6 +9,7 @@ import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { loadTokenizer, sourceOf } from '../tokenizer/tokenizer.ts';
 import { type Corpus, loadCorpus, usesChatTemplate } from './corpus.ts';
 import { type DocumentOptions, type Layout, type SourceOptions, standardColumns, textFormats } from './documents.ts';
+import type { EncodeSettings } from './encode.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
 import { checkCount, type PackedDataset, type SequenceDataset } from './sequence.ts';
 
@@ -83,7 +84,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   const appliesTemplate = options.chatTemplate !== undefined;
   const files = await openFiles(dataFiles, textExtensions, options);
   const { corpus, tokenizer } = await openCorpus(files, { ...corpusOptions, appliesTemplate });
-  refuseFlagsAsLabel(corpus, false);
+  refuseUnclearColumns(corpus, false);
   const name = nameOf(files[0]!.name) + (files.length > 1 ? ` and ${files.length - 1} more` : '');
   if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().hasChats = true;
   const isText = corpus.formats.join() === 'text';
@@ -119,14 +120,24 @@ export type CorpusOptions = Omit<
   TextDatasetOptions,
   'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'
 > &
-  SourceOptions;
+  SourceOptions &
+  Pick<EncodeSettings, 'knownLabels'>;
 
 /** Tokenizes the files at most once per rank. */
 export async function openCorpus(
   files: readonly DataFile[],
   options: CorpusOptions,
 ): Promise<{ corpus: Corpus; tokenizer: Tokenizer }> {
-  const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, layout, ...source } = options;
+  const {
+    tokenizer: given,
+    chatTemplate,
+    assistantOnlyLoss = true,
+    eosToken,
+    headers: _,
+    layout,
+    knownLabels,
+    ...source
+  } = options;
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
   for (const { name, instead, exported } of sourceOf(tokenizer)?.ignored ?? []) {
     const message = `the tokenizer's setting ${name} is ignored${exported ? ', and changed in the export' : ''}`;
@@ -141,6 +152,7 @@ export async function openCorpus(
     chatTemplate: chatTemplate ?? tokenizer.chatTemplate,
     specialTokens: { ...(eosId !== undefined && { eos_token: tokenizer.decode([eosId]) }), ...tokenizer.specialTokens },
     assistantOnlyLoss,
+    knownLabels,
   };
   const key = JSON.stringify(['corpus', files.map(({ name }) => name), options]);
   const corpus = await sharedAcrossThreads(key, async () => {
@@ -152,17 +164,24 @@ export async function openCorpus(
     return await loadCorpus({ files, tokenizer, settings, options: { ...source, layout } });
   });
   registerInput('files', () => [corpus.ends.length, corpus.checksum]);
-  return { corpus, tokenizer };
+  return { corpus: { ...corpus, contextLength: tokenizer.contextLength }, tokenizer };
 }
 
-/** Throws ProgramError if a column `label` may mark the rows to train, or mean something else. */
-export function refuseFlagsAsLabel({ fileWithFlags }: Corpus, isBuiltin: boolean): void {
-  if (fileWithFlags === undefined) return;
-  const problem = `column label of ${fileWithFlags} has only true and false, or 1 and 0, so it may mark the rows to train, or mean something else`;
-  const selecting = `to train only the rows with true or 1, set columns: { label: ${isBuiltin ? 'label' : "'label'"} }`;
-  const where = isBuiltin ? ', as in data: { path, columns }' : '';
-  throw new ProgramError(
-    'badData',
-    `${problem}; ${selecting}, and to train all rows, columns: { label: false }${where}`,
-  );
+/** Throws ProgramError if a column has two meanings. The advice is a line of a manifest, or else of a program. */
+export function refuseUnclearColumns({ fileWithFlags, unaskedColumn: column }: Corpus, isBuiltin: boolean): void {
+  const refuse = (name: string, problem: string, using: string, ignoring: string) => {
+    const lines = `${using}, set columns: { ${name}: ${isBuiltin ? name : `'${name}'`} }, and ${ignoring}, columns: { ${name}: false }`;
+    return new ProgramError(
+      'badData',
+      `column ${name} ${problem}; ${lines}${isBuiltin ? ', as in data: { path, columns }' : ''}`,
+    );
+  };
+  if (fileWithFlags !== undefined) {
+    const problem = `of ${fileWithFlags} has only true and false, or 1 and 0, so it may mark the rows to train, or mean something else`;
+    throw refuse('label', problem, 'to train only the rows with true or 1', 'to train all rows');
+  }
+  if (column === undefined) return;
+  const problem =
+    "may be the model's reasoning or an annotator's note, and the model has no chat template with a place for reasoning";
+  throw refuse(column, problem, 'to train it in <think> tags before the answer', 'to train only the answer');
 }

@@ -26,8 +26,15 @@ export async function readColumns(files: readonly DataFile[], wanted: readonly W
     throw error;
   };
   const columns = wanted.map(({ name }) => name);
+  const numberColumns = wanted.flatMap(({ name, kind }) => (kind === 'text' ? [] : name));
   for (const file of files) {
-    for await (const row of readRows(file, { columns, ignoresOtherCells: true, sampleBy: 'line', skip })) {
+    for await (const row of readRows(file, {
+      columns,
+      numberColumns,
+      ignoresOtherCells: true,
+      sampleBy: 'line',
+      skip,
+    })) {
       try {
         for (const { add } of collectors) add(row);
       } catch (error) {

@@ -96,8 +96,8 @@ describe('csvDataset', () => {
   it('names the line and the column of what it cannot use', async () => {
     await assert.rejects(read(`${two}NaN,Lyon,1\n`), /line 4\): column area has 'NaN', which is not a finite number/);
     await assert.rejects(
-      read(two, { ...options, target: 'Price' }),
-      /no column Price; the columns are area, city, price/,
+      read(two, { ...options, target: 'cost' }),
+      /no column cost; the columns are area, city, price/,
     );
     await assert.rejects(read(two, { ...options, target: 'area' }), /the column area twice/);
     await assert.rejects(read(`${two}1,Lyon\n`), /line 4/);

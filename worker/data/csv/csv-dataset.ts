@@ -70,7 +70,7 @@ const maxCategories = 1000;
  */
 export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEncoding): Promise<CsvDataset> {
   if (!isEncoding(columns)) checkOptions(columns);
-  const opened = await openFiles(files, /\.csv(\.gz)?$/i, {});
+  const opened = await openFiles(files, /\.[ct]sv(\.gz)?$/i, {});
   const key = JSON.stringify(['csv', [files].flat().map(String), columns]);
   const { csv, encoded } = await sharedAcrossThreads(key, () => readTable(opened, columns));
   const targets = encoded.at(-1)!;

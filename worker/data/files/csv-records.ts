@@ -14,7 +14,11 @@ export interface CsvRecord {
 const lineBreak = /\r\n?|\n/g;
 
 /** Yields the records that end in each chunk, without empty lines. Stops at the first record that is too large. */
-export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: number): AsyncGenerator<CsvRecord[]> {
+export async function* csvRecords(
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  maxBytes: number,
+  separator = ',',
+): AsyncGenerator<CsvRecord[]> {
   const marks = /["\r\n]/g;
   let unfinished = '';
   let isQuoted = false;
@@ -38,7 +42,7 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
       if (mark === '"') {
         const previous = at === start ? unfinished.at(-1) : text[at - 1];
         const opens: boolean =
-          !isQuoted && (previous === undefined || previous === ',' || (previous === '"' && hasClosed));
+          !isQuoted && (previous === undefined || previous === separator || (previous === '"' && hasClosed));
         hasClosed = isQuoted;
         isQuoted = opens;
         continue;
@@ -62,12 +66,12 @@ export async function* csvRecords(chunks: AsyncIterable<Uint8Array>, maxBytes: n
  * Splits a record into cells. Returns undefined if a quoted cell does not end with its closing quote.
  * @param isIgnored marks the cells that are returned empty. Most of the time goes into making strings.
  */
-export function cellsOf(record: string, isIgnored: readonly boolean[] = []): string[] | undefined {
+export function cellsOf(record: string, isIgnored: readonly boolean[] = [], separator = ','): string[] | undefined {
   const cells: string[] = [];
   for (let start = 0; start <= record.length; ) {
     const isQuoted = record[start] === '"';
-    const end = isQuoted ? afterClosingQuote(record, start) : endOfPlainCell(record, start);
-    if (end === undefined || (end < record.length && record[end] !== ',')) return undefined;
+    const end = isQuoted ? afterClosingQuote(record, start) : endOfPlainCell(record, start, separator);
+    if (end === undefined || (end < record.length && record[end] !== separator)) return undefined;
     if (isIgnored[cells.length] === true) cells.push('');
     else cells.push(isQuoted ? record.slice(start + 1, end - 1).replaceAll('""', '"') : record.slice(start, end));
     start = end + 1;
@@ -75,9 +79,9 @@ export function cellsOf(record: string, isIgnored: readonly boolean[] = []): str
   return cells;
 }
 
-function endOfPlainCell(record: string, start: number): number {
-  const comma = record.indexOf(',', start);
-  return comma < 0 ? record.length : comma;
+function endOfPlainCell(record: string, start: number, separator: string): number {
+  const end = record.indexOf(separator, start);
+  return end < 0 ? record.length : end;
 }
 
 function afterClosingQuote(record: string, opening: number): number | undefined {

@@ -153,9 +153,9 @@ describe('the rows of an odd file', () => {
       await assert.rejects(read(name, pointer), /is a Git LFS pointer, and not the data; run git lfs pull/);
   });
 
-  it('name semicolons and an unclosed quote as the cause, whatever the size', async () => {
-    for (const text of ['a;b\n1;2', '"a";"b"\n"1";"2"', 'a;b\n1,5;2', 'sep=;\na;b'])
-      await assert.rejects(read('a.csv', text), /separated by semicolons; save it with commas/);
+  it('may have semicolons, and name an unclosed quote as the cause, whatever the size', async () => {
+    for (const text of ['a;b\n1,5;2', '"a";"b"\n"1,5";"2"', 'sep=;\na;b\n1,5;2'])
+      assert.deepEqual((await read('a.csv', text)).values, [{ a: '1,5', b: '2' }]);
     assert.deepEqual((await read('a.csv', '"a;b"\n1;2')).values, [{ 'a;b': '1;2' }]);
     for (const rows of [1, 20_000])
       for (const [name, encode] of [

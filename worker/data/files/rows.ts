@@ -5,11 +5,12 @@ import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from './block-reader.ts';
+import { findHeader } from './csv-header.ts';
 import { type CsvRecord, cellsOf, csvRecords } from './csv-records.ts';
 import type { DataFile } from './files.ts';
 import { float, fromJson } from './python-values.ts';
 
-export const textExtensions = /\.(?:(txt|jsonl|ndjson|json|csv)(\.gz)?|(parquet))$/i;
+export const textExtensions = /\.(?:(txt|jsonl|ndjson|json|csv|tsv)(\.gz)?|(parquet))$/i;
 export const maxRowBytes = 16 << 20;
 /** More than a parser reads beyond the row that it returns. */
 const maxReadAheadBytes = 1 << 20;
@@ -30,6 +31,10 @@ export interface Row {
 
 export interface RowOptions {
   columns: readonly string[];
+  /** The sets of `columns` by which the header of a CSV file is recognized. Default: all of `columns`. */
+  neededColumns?: readonly (readonly string[])[];
+  /** The columns in which a CSV file with semicolons may have decimal commas. Default: none. */
+  numberColumns?: readonly string[];
   sampleBy: 'line' | 'document';
   labelColumn?: string | undefined;
   /** Whether the cells of a CSV file that are not in `columns` may be left empty. Default: false. */
@@ -65,7 +70,7 @@ export async function* readRows(file: DataFile, given: RowOptions): AsyncGenerat
   if (extension === undefined)
     throw new ProgramError(
       'badData',
-      `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
+      `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv, .tsv or .parquet`,
     );
   if (parquet !== undefined) return yield* parquetRows(file, given);
   const stored = refusingPointer(name, file.stream());
@@ -86,7 +91,7 @@ export async function* readRows(file: DataFile, given: RowOptions): AsyncGenerat
   };
   const options = { ...given, skip };
   let rows: AsyncIterable<Row>;
-  if (format === 'csv') rows = csvRows(name, chunks, options);
+  if (format === 'csv' || format === 'tsv') rows = csvRows(name, chunks, format === 'tsv', options);
   else if (format === 'txt') rows = parsed(name, lines(chunks, options.sampleBy === 'line'), String, options);
   else rows = parsed(name, jsonRows(name, chunks, format === 'json'), jsonRowOf, options);
   let position = 'at its start';
@@ -117,7 +122,10 @@ async function* withoutBom(file: string, chunks: Chunks): Chunks {
   let isFirst = true;
   for await (const chunk of chunks) {
     const start = isFirst ? Buffer.from(chunk.subarray(0, 3)).toString('hex') : '';
-    if (/^(fffe|feff)/.test(start)) throw new ProgramError('badData', `${file} is in UTF-16; save it as UTF-8`);
+    if (/^(fffe|feff)/.test(start)) {
+      const advice = 'save it as UTF-8, and if it is a table, name it .csv; in Excel, save it as CSV UTF-8';
+      throw new ProgramError('badData', `${file} is in UTF-16; ${advice}`);
+    }
     yield start === 'efbbbf' ? chunk.subarray(3) : chunk;
     isFirst = false;
   }
@@ -206,37 +214,48 @@ function asJson(value: unknown, type: SchemaTree | undefined): unknown {
 
 const decodeCell = (cell: string) => {
   const bytes = Buffer.from(cell, 'latin1');
-  if (!isUtf8(bytes)) throw new Error('the row is not valid utf-8');
+  if (!isUtf8(bytes)) throw new Error('the row is not valid utf-8; save the file as UTF-8, or in Excel as CSV UTF-8');
   return bytes.toString();
 };
 
 const hasLoneQuote = (record: string) => record.split('"').length % 2 === 0;
 
-async function* csvRows(file: string, chunks: Chunks, options: RowOptions): AsyncGenerator<Row> {
-  const { columns, ignoresOtherCells = false, skip } = options;
+/** The header of a CSV file must begin and end within this many bytes, unless it is the first line. */
+const csvHeadBytes = 128 << 10;
+
+async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: RowOptions): AsyncGenerator<Row> {
+  const { columns, neededColumns = [columns], numberColumns = [], ignoresOtherCells = false, skip } = options;
+  await using start = await peek(stream, csvHeadBytes);
+  const { line: headerLine, separator, ignoresCase } = await findHeader(start.head, isTsv, neededColumns);
+  const commaColumns = separator === ';' ? numberColumns : [];
+  let headerText: string | undefined;
   let isIgnored: boolean[] = [];
   let header: string[] | undefined;
   let emptyRow: Record<string, string> = {};
   const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
+    if (firstLine < headerLine) return undefined;
+    // Files that were joined with cat repeat their header, and their byte order mark.
+    if (header !== undefined && header.length > 1 && (text === headerText || text === `\xef\xbb\xbf${headerText}`))
+      return undefined;
     const position = `line ${firstLine}`;
     if (text === undefined)
       throw unskippable(file, position, `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`);
-    if (header === undefined) requireCommas(file, text);
-    const raw = cellsOf(text, isIgnored);
+    const raw = cellsOf(text, isIgnored, separator);
     if (raw === undefined)
       throw unskippable(
         file,
         position,
         'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
       );
-    // Spreadsheets write an empty row as its commas.
-    if (/^[ \t,"]*$/.test(text) && cellsOf(text)!.every((cell) => cell.trim() === '')) return undefined;
+    // Spreadsheets write an empty row as its separators.
+    if (/^[ \t,;"]*$/.test(text) && cellsOf(text, [], separator)!.every((cell) => cell.trim() === '')) return undefined;
     try {
       if (header !== undefined && raw.length !== header.length)
         throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
       const cells = /[\x80-\xff]/.test(text) ? raw.map(decodeCell) : raw;
       if (header === undefined) {
-        header = columnNames(cells);
+        headerText = text;
+        header = columnNames(cells, ignoresCase ? columns : []);
         emptyRow = Object.fromEntries(header.map((name) => [name, '']));
         isIgnored = header.map((name) => ignoresOtherCells && !columns.includes(name));
         return undefined;
@@ -244,6 +263,8 @@ async function* csvRows(file: string, chunks: Chunks, options: RowOptions): Asyn
       // Copying an object is several times faster than building one key by key.
       const value = { ...emptyRow };
       for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
+      for (const name of commaColumns)
+        if (/^\s*[-+]?\d+,\d+\s*$/.test(value[name] ?? '')) value[name] = value[name]!.replace(',', '.');
       return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
@@ -254,7 +275,7 @@ async function* csvRows(file: string, chunks: Chunks, options: RowOptions): Asyn
       return undefined;
     }
   };
-  for await (const records of csvRecords(chunks, maxRowBytes)) {
+  for await (const records of csvRecords(start.all, maxRowBytes, separator)) {
     for (const record of records) {
       const row = read(record);
       if (row !== undefined) yield row;
@@ -262,18 +283,33 @@ async function* csvRows(file: string, chunks: Chunks, options: RowOptions): Asyn
   }
 }
 
-/** Throws if the header has another separator, as spreadsheets write in many countries. */
-function requireCommas(file: string, header: string): void {
-  const unquoted = header.trimStart().replaceAll(/"[^"]*"/g, '');
-  const [separator] = /[;\t]/.exec(unquoted) ?? [];
-  if (separator === undefined || unquoted.includes(',')) return;
-  const problem = `the columns of ${file} are separated by ${separator === ';' ? 'semicolons' : 'tabs'}`;
-  throw new ProgramError('badData', `${problem}; save it with commas between the columns`);
+/** Reads at least `bytes` ahead, if the stream has as many. `all` yields the whole stream. */
+async function peek(chunks: Chunks, bytes: number) {
+  const iterator = chunks[Symbol.asyncIterator]();
+  const read: Uint8Array[] = [];
+  let length = 0;
+  while (length < bytes) {
+    const next = await iterator.next();
+    if (next.done === true) break;
+    read.push(next.value);
+    length += next.value.length;
+  }
+  async function* all(): Chunks {
+    yield* read;
+    yield* { [Symbol.asyncIterator]: () => iterator };
+  }
+  const head = Buffer.concat(read, Math.min(length, bytes));
+  return { head, all: all(), [Symbol.asyncDispose]: async () => void (await iterator.return?.()) };
 }
 
-/** Throws if a column name repeats, because a row would keep only the last such column. Empty names may repeat. */
-function columnNames(header: string[]): string[] {
-  const names = header.map((name) => name.trim());
+/**
+ * Throws if a column name repeats, because a row would keep only the last such column. Empty names may repeat.
+ * @param wanted the names that replace those which differ from them only in case
+ */
+function columnNames(header: string[], wanted: readonly string[]): string[] {
+  const given = header.map((name) => name.trim());
+  const missing = new Map(wanted.flatMap((name) => (given.includes(name) ? [] : [[name.toLowerCase(), name]])));
+  const names = given.map((name) => (wanted.includes(name) ? name : (missing.get(name.toLowerCase()) ?? name)));
   const seen = new Set<string>();
   for (const name of names) {
     if (name !== '' && seen.has(name)) throw new Error(`the header has the column ${name} twice; rename one`);
@@ -332,31 +368,16 @@ async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
  * @param mayBeArray whether the file is named `.json`, which is common for both
  */
 async function* jsonRows(file: string, chunks: Chunks, mayBeArray: boolean): AsyncGenerator<RawRow> {
-  const iterator = chunks[Symbol.asyncIterator]();
-  const first = await iterator.next();
-  if (first.done === true) return;
-  const head: Uint8Array = first.value;
-  async function* all() {
-    yield head;
-    yield* { [Symbol.asyncIterator]: () => iterator };
-  }
-  try {
-    if (/^\s*\[/.test(Buffer.from(head.subarray(0, 4096)).toString())) return yield* elements(file, all());
-    let isKnown = !mayBeArray;
-    for await (const row of lines(all(), true)) {
-      const text = isKnown
-        ? ''
-        : Buffer.from(row.bytes ?? '?')
-            .toString()
-            .trim();
-      // Until a line has been a whole row, the file may be a damaged array, or one object that wraps all rows.
-      if (text !== '' && !/^(\{.+\}|".+")$/s.test(text))
-        throw unskippable(file, row.position, 'it is neither a JSON array of rows nor JSON Lines');
-      yield { ...row, mustParse: text !== '' };
-      isKnown ||= text !== '';
-    }
-  } finally {
-    await iterator.return?.();
+  await using start = await peek(chunks, 4096);
+  if (/^\s*\[/.test(start.head.toString())) return yield* elements(file, start.all);
+  let isKnown = !mayBeArray;
+  for await (const row of lines(start.all, true)) {
+    const text = isKnown ? '' : String(Buffer.from(row.bytes ?? '?')).trim();
+    // Until a line has been a whole row, the file may be a damaged array, or one object that wraps all rows.
+    if (text !== '' && !/^(\{.+\}|".+")$/s.test(text))
+      throw unskippable(file, row.position, 'it is neither a JSON array of rows nor JSON Lines');
+    yield { ...row, mustParse: text !== '' };
+    isKnown ||= text !== '';
   }
 }
 

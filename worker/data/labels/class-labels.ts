@@ -6,7 +6,10 @@ import { isNumber, type Labels, type LabelTable } from './label-table.ts';
 export const noLabel = '-1';
 
 export const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
-export const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
+const isIndexBelow = (label: string, count: number) => /^(0|[1-9]\d*)$/.test(label) && Number(label) < count;
+/** Whether distinct labels are the numbers from 0 on, without a gap. */
+export const areIndices = (labels: readonly string[]) => labels.every((label) => isIndexBelow(label, labels.length));
+const positionsOf = (names: readonly string[]) => new Map(names.map((name, at) => [name, at] as const).reverse());
 export const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
 
 export interface LabelRequest {
@@ -57,10 +60,11 @@ type ClassList = readonly string[];
 export function mapLabels(request: LabelRequest): LabelMapping {
   const { classes, areClassesGiven, source, written } = request;
   const names = classes.map(normalizedLabel);
-  const indices = indicesOf(classes);
+  const byName = positionsOf(names);
+  const byIndex = positionsOf(indicesOf(classes));
 
   const hasIndices = (list: ClassList) =>
-    areClassesGiven && list.every((label) => indices.includes(label)) && !list.every((label) => names.includes(label));
+    areClassesGiven && list.every((label) => byIndex.has(label)) && !list.every((label) => byName.has(label));
   const otherLists = written.lists.filter((list) => !hasIndices(list));
   const renamedByOthers = renamedClasses(otherLists, names);
   const isNumbered = (list: ClassList) => hasIndices(list) && !list.some((label) => renamedByOthers.has(label));
@@ -70,7 +74,7 @@ export function mapLabels(request: LabelRequest): LabelMapping {
 
   const renamed = areClassesGiven ? renamedClasses(namedLists, names) : new Map<string, string>();
   const nameOf = (label: string) => classNamed(label, names) ?? renamed.get(label) ?? label;
-  const isListed = (label: string) => label === noLabel || names.includes(nameOf(label));
+  const isListed = (label: string) => label === noLabel || byName.has(nameOf(label));
   const unlisted = ownNamedLists.find((list) => !list.every(isListed));
   if (areClassesGiven && unlisted !== undefined) {
     const problem = `a file of the ${request.name} names its classes ${textOf(unlisted)}, but classes has other names`;
@@ -80,22 +84,23 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const found = written.found.map(nameOf);
   const decidesForItself = areClassesGiven && !names.some(isNumber);
   const deciding = decidesForItself ? source.labels.filter((label) => !numbered.has(label)).map(nameOf) : found;
-  const usesNames = withoutNoLabel(deciding).every((label) => names.includes(label));
-  const values = usesNames ? names : indices;
+  const usesNames = withoutNoLabel(deciding).every((label) => byName.has(label));
+  const values = usesNames ? byName : byIndex;
   const hasAllClasses = source.classLists.length > 0 || withoutNoLabel(found).length >= classes.length;
   const classOf = source.labels.map((writtenLabel) => {
     if (numbered.has(writtenLabel)) return Number(writtenLabel);
     const label = nameOf(writtenLabel);
-    if (values.includes(label)) return values.indexOf(label);
+    if (values.has(label)) return values.get(label)!;
     if (label === noLabel && hasAllClasses) return -1;
-    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf(values)}`;
+    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf([...values.keys()])}`;
     throw new ProgramError('badData', `${problem}; correct it, or list all classes in classes`);
   });
 
   // All sources have the same classes, so warn of the classes only with the training data.
   const labels = { found, declared: written.declared.map(nameOf), lists: written.lists };
   const doubts = request.name.startsWith('training') ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
-  const moved = [...renamed].filter(([label]) => ownNamedLists.flat().includes(label));
+  const ownNames = new Set(ownNamedLists.flat());
+  const moved = [...renamed].filter(([label]) => ownNames.has(label));
   if (moved.length > 0) {
     const from = moved.map(([label]) => label);
     const to = moved.map(([, name]) => name);
@@ -135,10 +140,11 @@ function doubtsAboutClasses(
 ): string[] {
   const names = classes.map(normalizedLabel);
   const labelled = withoutNoLabel(found);
-  const usesIndices = !labelled.every((label) => names.includes(label));
+  const usesIndices = !new Set(labelled).isSubsetOf(new Set(names));
+  const present = new Set(found);
   const firstClass = `0 is ${textOf(classes[0])}`;
   const doubts: string[] = [];
-  const hasRows = (at: number) => found.includes(names[at]!) || (usesIndices && found.includes(String(at)));
+  const hasRows = (at: number) => present.has(names[at]!) || (usesIndices && present.has(String(at)));
   const absent = classes.filter((_, at) => !hasRows(at));
   if (absent.length > 0 && isCut)
     doubts.push(`the rows within maxRows lack the classes ${textOf(absent)}; remove maxRows, or shuffle the file`);
@@ -155,8 +161,9 @@ function doubtsAboutClasses(
   }
   if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
     doubts.push('-1 is trained as a class; set classes, without it if it means no label');
-  const undeclared = declared.length > 0 ? labelled.filter((label) => !declared.includes(label)) : [];
-  const partial = [...new Set(lists.flat())].filter((name) => !lists.every((list) => list.includes(name)));
+  const undeclared = declared.length > 0 ? new Set(labelled).difference(new Set(declared)) : [];
+  const sets = lists.map((list) => new Set(list));
+  const partial = [...new Set(lists.flat())].filter((name) => !sets.every((set) => set.has(name)));
   partial.push(...undeclared);
   if (partial.length > 0)
     doubts.push(`only some of the files name the classes ${textOf(partial)}; correct the files, or set classes`);

@@ -13,10 +13,16 @@ export function distinctNames(names: Iterable<string>): string[] {
   return Array.from(spellings, ([composed, all]) => (all.length === 1 ? all[0]! : composed));
 }
 
+const foldedName = (name: string) => name.toLowerCase().normalize();
+
+/** The classes of each list by their folded names. A search of the list for each label would take quadratic time. */
+const lookups = new WeakMap<readonly string[], Map<string, string[]>>();
+
 /** Returns the class that a label names in any spelling, or else the one class that differs from it only in case. */
 export function classNamed(label: string, classes: readonly string[]): string | undefined {
-  if (classes.includes(label)) return label;
-  const alike = classes.filter((name) => isSameName(name.toLowerCase(), label.toLowerCase()));
+  if (!lookups.has(classes)) lookups.set(classes, Map.groupBy(classes, foldedName));
+  const alike = lookups.get(classes)!.get(foldedName(label)) ?? [];
+  if (alike.includes(label)) return label;
   return alike.length === 1 ? alike[0] : alike.find((name) => isSameName(name, label));
 }
 
@@ -30,7 +36,7 @@ export function refuseAlikeClasses(
   where: string,
   named: readonly (readonly string[])[] = [],
 ): void {
-  const groups = [...Map.groupBy(classes, (name) => name.normalize().toLowerCase()).values()];
+  const groups = [...Map.groupBy(classes, foldedName).values()];
   const isIntended = (names: string[]) => named.some((list) => names.every((name) => list.includes(name)));
   const alike = groups.find((names) => names.length > 1 && !isIntended(names));
   if (alike === undefined) return;

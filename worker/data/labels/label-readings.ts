@@ -1,6 +1,8 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { ProblemType } from '../../program/pretrained.ts';
-import { anyScore, isClass, isList, isNumber, itemsOf, tokenLabelsError } from './label-table.ts';
+import { areIndices, withoutNoLabel } from './class-labels.ts';
+import { classesLine, classNamed, normalizedLabel } from './class-names.ts';
+import { anyScore, isClass, isFraction, isList, isNumber, itemsOf, tokenLabelsError } from './label-table.ts';
 
 /* Decides from all labels of the training data what a classifier of texts is asked to do. */
 
@@ -19,120 +21,303 @@ export interface Problem {
 
 export const listFormats = ['indices', 'multi-hot'] as const;
 
+/** The trained head of the base model. Both lists are empty if it has none. */
+export interface Head {
+  outputs: string[];
+  /** Empty if the outputs have only placeholders such as `LABEL_0`. */
+  names: string[];
+  problemType: unknown;
+}
+
 export interface ReadingRequest {
   /** The number of rows with each label. */
   rows: ReadonlyMap<string, number>;
+  /** Whether all labels that are numbers lie from 0 to 1. */
+  areProbabilities: boolean;
+  /** Two labels that spell one number differently, if there are any. */
+  twins: readonly string[] | undefined;
   /** Names the labels in messages. */
   where: string;
   problemType: ProblemType | undefined;
   listFormat: (typeof listFormats)[number] | undefined;
   /** Whether the user or a Parquet file has named the classes. */
   hasNames: boolean;
-  /** If the base model is a classifier with one output, whether that output is a regression or a logit. */
-  baseOutput: 'regression' | 'logit' | undefined;
+  head: Head;
+}
+
+interface Facts extends ReadingRequest {
+  /** The labels that are names or whole numbers. */
+  values: string[];
+  hasFractions: boolean;
+  /** Whether every label is a single number, and no name. */
+  areNumbers: boolean;
+  /** The items of each label. Undefined if no label is a list. */
+  lists: string[][] | undefined;
+}
+
+/** The two halves of a refusal: what the column has, and the line for each reading. */
+type Refusal = [problem: string, advice: string];
+
+interface Rule {
+  /** The words of docs/guides/classifiers.md, which prints this table. */
+  when: string;
+  /** Returns a falsy value if the rule does not apply. */
+  read: (facts: Facts) => Problem | Refusal | false | undefined;
 }
 
 const singleLabel = 'single_label_classification';
 const multiLabel = 'multi_label_classification';
+const oneClass: Problem = { problemType: singleLabel, reading: 'class' };
+const severalClasses: Problem = { problemType: multiLabel, reading: 'set' };
+const flags: Problem = { problemType: multiLabel, reading: 'vector' };
+const oneLogit: Problem = { problemType: multiLabel, reading: 'score' };
+const regression = (lists: unknown): Problem => ({ problemType: 'regression', reading: lists ? 'vector' : 'score' });
 
-/** Some rows of an ordinary dataset list a class twice. If more than this share do, the lists are no sets. */
-const maxRepeatingShare = 0.1;
+const forClasses = `for classes, set problemType: ${singleLabel}`;
+const classesOrScores = `${forClasses}; for scores, set problemType: regression`;
+const asLists = `for several labels, write each row's as a list, such as ["a", "b"]`;
+
+/** The first rule that applies decides. */
+export const labelRules: readonly Rule[] = [
+  { when: 'you have set `problemType` or `listFormat`', read: readStated },
+  {
+    when: '`classes` or a Parquet file names the classes',
+    read: ({ hasNames, hasFractions, lists }) => hasNames && !hasFractions && !lists && oneClass,
+  },
+  {
+    when: 'a trained regression has an output for each number of a label',
+    read({ head, areNumbers, lists }) {
+      const fits = lists?.every((items) => items.length === head.outputs.length && items.every(isNumber));
+      return (
+        head.problemType === 'regression' && (fits ?? (areNumbers && head.outputs.length === 1)) && regression(lists)
+      );
+    },
+  },
+  {
+    when: 'a trained head has one logit, and the labels are numbers from 0 to 1',
+    read: ({ head, areNumbers, areProbabilities }) =>
+      head.outputs.length === 1 && areNumbers && areProbabilities && oneLogit,
+  },
+  {
+    when: 'a trained head has one logit, and the labels are other whole numbers',
+    read: ({ head, areNumbers, hasFractions, values }) =>
+      head.outputs.length === 1 &&
+      areNumbers &&
+      !hasFractions && [
+        `has ${textOf(values)}, but the model has one output`,
+        `to train that output on them, set problemType: regression; to give the model a new head, set problemType: ${singleLabel}`,
+      ],
+  },
+  {
+    when: 'a trained head names every label, or has as many classes as there are indices',
+    read({ head, rows, lists }) {
+      const items = [...new Set(rows.keys().flatMap(itemsOf))];
+      const hasIndices = (!lists || head.problemType === multiLabel) && !lists?.every((each) => each.every(isFlag));
+      return fitsHead(head, items, hasIndices) && (lists ? severalClasses : oneClass);
+    },
+  },
+  {
+    when: 'numbers have another spelling, such as `"1,05"` or `35%`',
+    read({ values }) {
+      const spelled = values.find(isSpelledNumber);
+      const advice = `for scores, write them with a decimal point and without a unit; ${forClasses}`;
+      return (
+        spelled !== undefined &&
+        values.every((label) => isNumber(label) || isSpelledNumber(label)) && [
+          `has ${textOf(spelled)}, which may be a number`,
+          spelled.includes(',') ? `${advice}; ${asLists}` : advice,
+        ]
+      );
+    },
+  },
+  {
+    when: 'two strings are one number, such as `"1.1"` and `"1.10"`',
+    read: ({ twins, areNumbers }) =>
+      areNumbers &&
+      twins && [`has ${twins.map((each) => textOf(each)).join(' and ')}, which are one number`, classesOrScores],
+  },
+  { when: '`NA` or -100 is among the numbers of classes', read: refuseMissingLabels },
+  {
+    when: 'over 50 whole numbers are not consecutive, and a third of them occur once',
+    read({ areNumbers, hasFractions, values, rows }) {
+      if (!areNumbers || hasFractions || values.length <= maxPlainClasses) return false;
+      const numbers = withoutNoLabel(values)
+        .map(Number)
+        .toSorted((a, b) => a - b);
+      const hasGaps = numbers.at(-1)! - numbers[0]! >= numbers.length;
+      const single = values.filter((label) => rows.get(label) === 1).length;
+      return (
+        hasGaps &&
+        3 * single >= values.length && [
+          `has ${values.length} whole numbers, of which ${single} occur once`,
+          classesOrScores,
+        ]
+      );
+    },
+  },
+  {
+    when: 'a label may be several, such as `[tax, law]`, or `tax,law` beside `tax` and `law`',
+    read({ values, rows, lists }) {
+      const joinsLabels = (label: string) => {
+        const parts = label.replaceAll(/[[\]()'"]/g, '').split(/[,;|]/);
+        return parts.length > 1 && parts.every((part) => rows.has(part.trim()));
+      };
+      const joined = lists
+        ? undefined
+        : values.find((label) => joinsLabels(label) || /^[[({].*,.*[\])}]$/s.test(label));
+      const advice = `${asLists}; for one class, set problemType: ${singleLabel}`;
+      return joined !== undefined && [`has ${textOf(joined)}, which may be several labels`, advice];
+    },
+  },
+  {
+    when: 'lists may be scores or flags, such as `[0.5, 2]`, `[4, 2]` or `[1, 0]`, with the same length in all rows',
+    read: refuseUnclearLists,
+  },
+  { when: 'the labels are lists', read: (facts) => facts.lists && readLists(facts) },
+  {
+    when: 'some labels have a fraction',
+    read({ hasFractions, areNumbers, values }) {
+      if (!hasFractions) return false;
+      if (areNumbers) return regression(false);
+      const name = values.find((label) => !isNumber(label)) ?? values[0];
+      return [
+        `has fractions, and also the class ${textOf(name)}`,
+        `if all are classes, set problemType: ${singleLabel}; if all are scores, set problemType: regression`,
+      ];
+    },
+  },
+  { when: 'the labels are names or whole numbers', read: () => oneClass },
+];
 
 /** @throws ProgramError if the labels have no reading, or several */
 export function readLabels(request: ReadingRequest): Problem {
   const labels = [...request.rows.keys()];
-  if (labels.some(isList)) return readLists(request, labels);
-  if (request.listFormat !== undefined) throw refusal(request, 'has no lists', 'remove listFormat');
-  return readValues(request, labels);
-}
-
-const refusal = ({ where }: ReadingRequest, problem: string, advice: string) =>
-  new ProgramError('badData', `${where} ${problem}; ${advice}`);
-
-function readValues(request: ReadingRequest, labels: readonly string[]): Problem {
-  const { problemType, hasNames, baseOutput } = request;
   const values = labels.filter(isClass);
-  const areNumbers = !hasNames && values.every(isNumber);
-  const areProbabilities = areNumbers && values.every((label) => label === '0' || label === '1');
-  if (problemType === singleLabel) return { problemType, reading: 'class' };
-  if (problemType === 'regression' || (problemType === multiLabel && areProbabilities))
-    return { problemType, reading: 'score' };
-  if (labels.includes(anyScore)) {
-    if (problemType === multiLabel)
-      throw refusal(request, 'has fractions, and labels outside 0 to 1', 'scale them, or set problemType: regression');
-    if (areNumbers) return { problemType: 'regression', reading: 'score' };
-    const name = values.find((label) => !isNumber(label)) ?? values[0];
-    const advice = `if all are classes, set problemType: ${singleLabel}; if all are scores, set problemType: regression`;
-    throw refusal(request, `has fractions, and also the class ${textOf(name)}`, advice);
-  }
-  if (problemType === multiLabel) {
-    if (!hasNames) refuseJoinedLabels(request, values);
-    return { problemType, reading: 'set' };
-  }
-  // A new head would discard what a regressor or a cross-encoder has learned.
-  if (baseOutput === 'regression' && areNumbers) return { problemType: 'regression', reading: 'score' };
-  if (baseOutput === 'logit' && areProbabilities) return { problemType: multiLabel, reading: 'score' };
-  if (!hasNames && !areNumbers) refuseCombinedClasses(request, values);
-  return { problemType: singleLabel, reading: 'class' };
+  const lists = labels.some(isList) ? labels.map(itemsOf) : undefined;
+  const areNumbers = !request.hasNames && !lists && values.every(isNumber);
+  const facts = { ...request, values, lists, areNumbers, hasFractions: labels.includes(anyScore) };
+  const result =
+    refuseMixedLabels(facts) ||
+    labelRules
+      .values()
+      .map(({ read }) => read(facts))
+      .find(Boolean);
+  if (Array.isArray(result)) throw new ProgramError('badData', `${request.where} ${result.join('; ')}`);
+  return result as Problem;
 }
 
-/** Beside the labels `tax` and `law`, the label `tax,law` may be both, or a class of its own. */
-function refuseCombinedClasses(request: ReadingRequest, labels: readonly string[]): void {
-  const combinesLabels = (label: string) => {
-    const parts = label.replaceAll(/[[\]()'"]/g, '').split(/[,;|]/);
-    return parts.length > 1 && parts.every((part) => request.rows.has(part.trim()));
-  };
-  const combined = labels.find(combinesLabels);
-  if (combined === undefined) return;
-  const advice = `for several labels, write each row's as a list, such as ["a", "b"]; for one class, set problemType: ${singleLabel}`;
-  throw refusal(request, `has ${textOf(combined)}, whose parts are labels too`, advice);
+/** Whether a head of classes names every label. Labels that are indices need a head with as many classes. */
+export function fitsHead(
+  { names, outputs, problemType }: Head,
+  labels: readonly string[],
+  takesIndices = true,
+): boolean {
+  const labelled = withoutNoLabel(labels);
+  if (outputs.length < 2 || problemType === 'regression' || labelled.length === 0) return false;
+  const known = names.map(normalizedLabel);
+  if (labelled.every((label) => classNamed(label, known) !== undefined)) return true;
+  return takesIndices && labelled.length === outputs.length && areIndices(labelled);
 }
 
-/** Without this refusal, `tax,law` would be a class of its own, beside `tax`, `law` and `law,tax`. */
-function refuseJoinedLabels(request: ReadingRequest, labels: readonly string[]): void {
-  const joinsWords = (label: string) => label.includes(' ') && label.split(' ').every((word) => request.rows.has(word));
-  const joined = labels.find((label) => /[,;|]/.test(label) || joinsWords(label));
-  if (joined === undefined) return;
+function refuseMixedLabels({ lists, values, hasFractions, problemType, listFormat }: Facts): Refusal | false {
+  if (!lists) return listFormat !== undefined && ['has no lists', 'remove listFormat'];
+  if (problemType === singleLabel) return ['has lists, but a row can have only one class', 'remove problemType'];
+  const advice = `write every label as a list${hasFractions ? '' : `, or set problemType: ${multiLabel}`}`;
+  const isMixed = hasFractions || (values.length > 0 && problemType !== multiLabel);
+  return isMixed && ['has lists in some rows, and single values in others', advice];
+}
+
+function readStated(facts: Facts): Problem | Refusal | false {
+  const { problemType, listFormat, lists, values, rows } = facts;
+  if (problemType === singleLabel) return oneClass;
+  if (problemType === 'regression') return regression(lists);
+  if (listFormat !== undefined) return listFormat === 'indices' ? severalClasses : flags;
+  if (problemType === undefined) return false;
+  if (lists) return hasScores(lists) ? flags : refuseUnclearLists(facts) || readLists(facts);
+  if (facts.areNumbers && facts.areProbabilities) return oneLogit;
+  if (facts.hasFractions)
+    return ['has fractions, and labels outside 0 to 1', 'scale them, or set problemType: regression'];
+  // Without this refusal, `tax,law` would be a class of its own, beside `tax`, `law` and `law,tax`.
+  const joinsWords = (label: string) => label.includes(' ') && label.split(' ').every((word) => rows.has(word));
+  const joined = facts.hasNames ? undefined : values.find((label) => /[,;|]/.test(label) || joinsWords(label));
+  if (joined === undefined) return severalClasses;
   const advice = `write each row's labels as a list, such as ["a", "b"]; if this text is one class, set classes`;
-  throw refusal(request, `has ${textOf(joined)}, which looks like several labels joined in a text`, advice);
+  return [`has ${textOf(joined)}, which looks like several labels joined in a text`, advice];
+}
+
+/** Up to this many whole numbers are classes, however rare they are. */
+const maxPlainClasses = 50;
+
+/** Whether a label is a number with a comma, a percent sign or a currency. */
+function isSpelledNumber(label: string): boolean {
+  const digits = label.replace(/^[$€£¥] ?| ?[%$€£¥]$/, '');
+  return (digits !== label && isNumber(digits)) || /^[-+]?\d[\d.]*,[\d.,]*\d$/.test(digits);
+}
+
+/** How R, pandas, spreadsheets and PyTorch write a missing label. */
+const missingLabel = /^(NA|#?N\/A|NaN|<NA>|null|None|-100)$/i;
+
+function refuseMissingLabels({ values, rows, hasFractions, lists }: Facts): Refusal | false {
+  const { missing = [], others = [] } = Object.groupBy(values, (label) =>
+    missingLabel.test(label) ? 'missing' : 'others',
+  );
+  const areNumbered = others.length > 1 && others.every((label) => /^(-1|\d+)$/.test(label));
+  if (missing.length === 0 || !areNumbered || hasFractions || lists) return false;
+  const count = missing.reduce((sum, label) => sum + rows.get(label)!, 0);
+  const classes = classesLine(others.toSorted((a, b) => Number(a) - Number(b)));
+  const advice = `to leave these rows out, set ${classes} and maxSkippedSamples: ${count}; to train them, set problemType: ${singleLabel}`;
+  return [`has ${textOf(missing[0])} among numbers, which may mean no label, or be a class`, advice];
 }
 
 const isFlag = (item: string) => /^(0|1|true|false)$/i.test(item);
-const isFraction = (item: string) => isNumber(item) && !Number.isInteger(Number(item));
+const repeats = (items: readonly string[]) => new Set(items).size < items.length;
+const haveOneLength = (lists: string[][]) => lists.every(({ length }) => length > 0 && length === lists[0]!.length);
+const hasScores = (lists: string[][]) =>
+  lists.every((items) => items.every(isNumber)) && lists.some((items) => items.some(isFraction));
+/** Flags are no indices if one repeats within a list, or is a word. */
+const areFlags = (lists: string[][]) =>
+  haveOneLength(lists) &&
+  lists.every((items) => items.every(isFlag)) &&
+  lists.some((items) => repeats(items) || !items.every(isNumber));
 
-function readLists(request: ReadingRequest, labels: readonly string[]): Problem {
-  const { problemType, listFormat, rows } = request;
-  if (problemType === singleLabel)
-    throw refusal(request, 'has lists, but a row can have only one class', 'remove problemType');
-  const value = labels.find((label) => !isList(label));
-  if (value !== undefined && (problemType !== multiLabel || value === anyScore)) {
-    const advice = `write every label as a list${value === anyScore ? '' : `, or set problemType: ${multiLabel}`}`;
-    throw refusal(request, 'has lists in some rows, and single values in others', advice);
-  }
-  if (problemType === 'regression' || listFormat === 'multi-hot')
-    return { problemType: problemType ?? multiLabel, reading: 'vector' };
-  if (listFormat === 'indices') return { problemType: multiLabel, reading: 'set' };
+/** Some rows of an ordinary dataset list a class twice. If more than this share do, the lists are no sets. */
+const maxRepeatingShare = 0.1;
 
-  const lists = labels.map(itemsOf);
+function oftenRepeat({ rows }: Facts): boolean {
+  const countRows = (counts: IteratorObject<[string, number]>) => counts.reduce((sum, [, count]) => sum + count, 0);
+  return (
+    countRows(rows.entries().filter(([label]) => repeats(itemsOf(label)))) >
+    maxRepeatingShare * countRows(rows.entries())
+  );
+}
+
+function refuseUnclearLists(facts: Facts): Refusal | false {
+  const { lists, hasNames, problemType } = facts;
+  if (!lists || areFlags(lists)) return false;
   const example = textOf(lists.find(({ length }) => length > 0));
-  const haveOneLength = lists.every(({ length }) => length === lists[0]!.length);
-  const repeats = (items: readonly string[]) => new Set(items).size < items.length;
-  if (lists.some((items) => items.some(isFraction)) && lists.every((items) => items.every(isNumber))) {
-    if (problemType === multiLabel) return { problemType, reading: 'vector' };
-    const advice = `for several scores, set problemType: regression; for the probabilities of labels, set problemType: ${multiLabel}`;
-    throw refusal(request, `has lists of fractions, such as ${example}`, advice);
-  }
-  if (haveOneLength && lists[0]!.length > 0 && lists.every((items) => items.every(isFlag))) {
-    if (lists.some((items) => repeats(items) || !items.every(isNumber)))
-      return { problemType: multiLabel, reading: 'vector' };
+  const forScores = 'for several scores, set problemType: regression';
+  if (hasScores(lists))
+    return [
+      `has lists of fractions, such as ${example}`,
+      `${forScores}; for the probabilities of labels, set problemType: ${multiLabel}`,
+    ];
+  if (!haveOneLength(lists) || !lists.every((items) => items.every(isNumber))) return false;
+  if (lists.every((items) => items.every(isFlag))) {
     const advice =
       'if a list has a 0 or 1 for each class, set listFormat: multi-hot; if it has the numbers of its classes, set listFormat: indices';
-    throw refusal(request, `has lists such as ${example}, which have two readings`, advice);
+    return [`has lists such as ${example}, which have two readings`, advice];
   }
-  const countRows = (selected: readonly string[]) => selected.reduce((sum, label) => sum + rows.get(label)!, 0);
-  const repeating = countRows(labels.filter((_, at) => repeats(lists[at]!)));
-  if (repeating <= maxRepeatingShare * countRows(labels)) return { problemType: multiLabel, reading: 'set' };
-  if (!haveOneLength || !lists.every((items) => items.every(isNumber))) throw tokenLabelsError(request.where);
-  const advice = 'for several scores, set problemType: regression; for the numbers of classes, set listFormat: indices';
-  throw refusal(request, `has lists of one length that repeat numbers, such as ${textOf(lists.find(repeats))}`, advice);
+  const mayBeScores = oftenRepeat(facts) || (lists[0]!.length > 1 && !hasNames && problemType === undefined);
+  return (
+    mayBeScores && [
+      `has lists of one length, such as ${example}`,
+      `${forScores}; for the numbers of classes, set listFormat: indices`,
+    ]
+  );
+}
+
+function readLists(facts: Facts): Problem {
+  if (areFlags(facts.lists!)) return flags;
+  if (oftenRepeat(facts)) throw tokenLabelsError(facts.where);
+  return severalClasses;
 }

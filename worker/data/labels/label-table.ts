@@ -13,7 +13,11 @@ export const isList = (label: string) => label.startsWith(`${marker}[`);
 /** The items of a list. Any other label is a list of itself. */
 export const itemsOf = (label: string): string[] => (isList(label) ? JSON.parse(label.slice(marker.length)) : [label]);
 export const isClass = (label: string) => !label.startsWith(marker);
+export const isFraction = (label: string): boolean => isNumber(label) && !Number.isInteger(Number(label));
 export const isNumber = (label: string) => /^[-+]?(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?$/i.test(label);
+
+/** The limit on classes. A column with more values probably holds something else, such as an id. */
+export const maxClasses = 10_000;
 
 /** The labels and split hashes of one source: texts, a folder of images, or images in Parquet. Threads can share it. */
 export interface LabelTable {

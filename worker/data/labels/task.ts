@@ -1,27 +1,31 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { formatPercent } from '../../format.ts';
+import { formatInteger, formatPercent } from '../../format.ts';
+import type { ScoreScale } from '../../program/pretrained.ts';
 import { areIndices, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';
-import { classesLine, classNamed, isSameName, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
-import { type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
-import { isNumber, itemsOf, type Labels, withItemsOfLists } from './label-table.ts';
+import { classesLine, classNamed, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
+import { fitsHead, type Head, type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
+import { isNumber, itemsOf, type Labels, maxClasses, withItemsOfLists } from './label-table.ts';
 
 /** What a classifier learns. */
 export interface Task extends Problem {
   /** The names of the model's outputs. */
   outputs: string[];
+  /** Set for a regression whose head learns standardized scores. */
+  scale?: ScoreScale | undefined;
 }
 
 /** The task of a checkpoint. Those of earlier releases do not say how they read their labels. */
 export type SavedTask = Omit<Task, 'reading'> & { reading?: Task['reading'] | undefined };
 
-export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listFormat'> {
+export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listFormat' | 'twins'> {
   labels: Labels;
   /** Names the labels in messages, such as `column label of rows.csv`. */
   where: string;
   labelColumn: string;
   classes: string[] | undefined;
-  /** The trained head of the base model. `names` is empty if its outputs have only placeholders such as `LABEL_0`. */
-  head: { outputs: string[]; names: string[]; problemType: unknown };
+  /** The label of each training row as a number, or NaN. Default: no label is a number. */
+  scores?: readonly Float32Array[];
+  head: Head & { hasBias: boolean };
   /** Whether `maxRows` cuts any source of the training data. */
   isCut: boolean;
 }
@@ -33,10 +37,10 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
 export function planTask(request: TaskRequest, saved: SavedTask | undefined): Task {
   const { labels, classes, head } = request;
   const hasNames = classes !== undefined || labels.declared.length > 0;
-  const kindOfOutput = head.problemType === 'regression' ? 'regression' : 'logit';
-  const baseOutput = head.outputs.length === 1 ? kindOfOutput : undefined;
+  const { scores = [] } = request;
+  const areProbabilities = scores.every((ofSource) => ofSource.every((score) => score >= 0 && score <= 1));
   const read = (problemType = request.problemType) =>
-    readLabels({ ...request, rows: labels.rows, problemType, hasNames, baseOutput });
+    readLabels({ ...request, rows: labels.rows, problemType, hasNames, areProbabilities });
   if (saved !== undefined) {
     const kept = { ...saved, reading: saved.reading ?? read(saved.problemType).reading };
     const hasClasses = kept.reading === 'class' || kept.reading === 'set';
@@ -44,17 +48,61 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
   }
   const problem = read();
   switch (problem.reading) {
-    case 'score':
-      return { ...problem, outputs: head.outputs.length === 1 ? head.outputs : [request.labelColumn] };
+    case 'score': {
+      const outputs = head.outputs.length === 1 ? head.outputs : [request.labelColumn];
+      const rows = () => scores.values().flatMap((ofSource) => ofSource.values().map((score): Scored => [[score], 1]));
+      return { ...problem, outputs, ...scaleOf(problem, rows, request) };
+    }
     case 'vector': {
       const items = itemsOf(labels.found[0]!);
       const fitsBase = head.outputs.length === items.length && head.problemType === problem.problemType;
-      return { ...problem, outputs: classes ?? (fitsBase ? head.outputs : indicesOf(items)) };
+      const rows = () => labels.rows.entries().map(([label, count]): Scored => [itemsOf(label).map(Number), count]);
+      return {
+        ...problem,
+        outputs: classes ?? (fitsBase ? head.outputs : indicesOf(items)),
+        ...scaleOf(problem, rows, request),
+      };
     }
     case 'class':
     case 'set':
       return { ...problem, outputs: classes ?? classesOfLabels(withItemsOfLists(labels), request) };
   }
+}
+
+/** The scores of a label, and its number of rows. */
+type Scored = [scores: number[], rows: number];
+
+/** A head starts near 0, and reaches scores of up to this size within an ordinary job. */
+const maxPlainScore = 10;
+
+/**
+ * Returns the mean and the deviation of each output, if some scores are too large for a head to reach.
+ * @throws ProgramError if a new head has no bias to reach the mean with
+ */
+function scaleOf(
+  { problemType }: Problem,
+  rows: () => IteratorObject<Scored>,
+  { head, where }: TaskRequest,
+): Pick<Task, 'scale'> {
+  const isLarge = ([scores]: Scored) => scores.some((score) => Math.abs(score) > maxPlainScore);
+  if (problemType !== 'regression' || !rows().some(isLarge)) return {};
+  const [[first]] = rows().take(1).toArray() as [Scored];
+  const total = rows().reduce((sum, [, count]) => sum + count, 0);
+  const meanOf = (valueOf: (scores: number[]) => number) =>
+    rows().reduce((sum, [scores, count]) => sum + count * valueOf(scores), 0) / total;
+  const means = first.map((_, at) => meanOf((scores) => scores[at]!));
+  const deviations = means.map((mean, at) => Math.sqrt(meanOf((scores) => (scores[at]! - mean) ** 2)) || 1);
+  // A label that is no number is refused later, with the name of its source.
+  if (!means.every(Number.isFinite)) return {};
+  if (head.hasBias) return { scale: { means, deviations } };
+  const far = means.find((mean, at) => Math.abs(mean) > maxPlainScore * deviations[at]!);
+  if (far === undefined || head.outputs.length === means.length)
+    return { scale: { means: means.map(() => 0), deviations } };
+  const problem = `${where} has scores that vary little around ${Number(far.toPrecision(4))}, which a decoder's head cannot reach without a bias`;
+  throw new ProgramError(
+    'badData',
+    `${problem}; subtract ${Number(far.toPrecision(4))} from them, and add it to the predictions`,
+  );
 }
 
 /** Whether each label is the name of a class, or else each is the index of one. */
@@ -68,17 +116,17 @@ export function namesAll(classes: readonly string[], found: readonly string[]): 
 const maxUnlabelledShare = 0.05;
 
 /**
- * Returns the class names in label order. If the data's labels match the pretrained model's class names or indices,
- * returns the model's order, so that its classification head can be reused.
+ * Returns the class names in label order. If the base model's head fits the labels, its classes are returned, so that
+ * the head is kept.
  * @throws ProgramError if the labels do not look like classes
  */
-function classesOfLabels(
-  { found, rows, declared, lists }: Labels,
-  { where, head: { names: known }, isCut }: TaskRequest,
-): string[] {
+function classesOfLabels({ found, rows, declared, lists }: Labels, { where, head, isCut }: TaskRequest): string[] {
   const refuse = (problem: string, advice: string) => new ProgramError('badData', `${where} ${problem}; ${advice}`);
   const labelled = withoutNoLabel(found);
-  const undeclared = labelled.filter((label) => !declared.some((name) => isSameName(name, label)));
+  const { names: known } = head;
+  if (declared.length === 0 && known.length > 0 && fitsHead(head, found, false)) return known;
+  const composed = new Set(declared.map((name) => name.normalize()));
+  const undeclared = labelled.filter((label) => !composed.has(label.normalize()));
   if (declared.length > 0 && undeclared.some(isNumber))
     throw refuse(
       'has class names in some files and numbers in others',
@@ -96,6 +144,8 @@ function classesOfLabels(
       : 'set labelColumn to a column with at least 2 classes';
     throw refuse(`has only ${textOf(present)}`, advice);
   }
+  if (own.length > maxClasses)
+    throw refuse(`has more than ${formatInteger(maxClasses)} classes`, 'set labelColumn to the column of the classes');
   refuseAlikeClasses(own, where, [known, ...lists]);
   const unlabelledShare = (rows.get(noLabel) ?? 0) / rows.values().reduce((sum, count) => sum + count, 0);
   const areNumbered = declared.length === 0 && labelled.length > 1 && areIndices(labelled);
@@ -106,10 +156,5 @@ function classesOfLabels(
       `to drop these rows, set ${classesLine(indices)}; to train them, set ${classesLine([noLabel, ...indices])}`,
     );
   }
-  const isAll = (values: string[]) => {
-    if (values.length !== own.length) return false;
-    const matched = new Set(own.map((name) => classNamed(name, values)));
-    return !matched.has(undefined) && matched.size === own.length;
-  };
-  return isAll(known.map(normalizedLabel)) || (declared.length === 0 && isAll(indicesOf(known))) ? known : own;
+  return known.length > 0 && fitsHead(head, own, declared.length === 0) ? known : own;
 }

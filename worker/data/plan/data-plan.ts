@@ -20,6 +20,8 @@ export const dataPlanSchema = z
     layouts: z.array(z.object({ formats: z.array(z.string<TextFormat>()), hasChats: z.boolean() })),
     /** The default length is at most this long, unless many rows are longer. */
     usualLength: z.int(),
+    /** The default length never exceeds this. */
+    maxLength: z.int(),
     /** Whether a row that exceeds `sequenceLength` is cut. Otherwise it is left out. */
     cutsRows: z.boolean(),
     sequenceLength: z.int(),
@@ -31,6 +33,7 @@ export const dataPlanSchema = z
       problemType: z.string<ProblemType>(),
       reading: z.enum(['class', 'score', 'set', 'vector']).optional(),
       outputs: z.array(z.string()),
+      scale: z.object({ means: z.array(z.number()), deviations: z.array(z.number()) }).optional(),
     }),
     split: z.string<SplitRule>(),
     /** The tokens whose rows LoRA trains too, because the base model has not learned to end an answer. */
@@ -55,6 +58,7 @@ const ofLength = [...ofSources, 'sequenceLength', 'packing', 'config'];
 const settingsOf: Partial<Record<keyof DataPlan, readonly string[]>> = {
   layouts: ofSources,
   usualLength: ['sequenceLength', 'config'],
+  maxLength: ['sequenceLength', 'config'],
   cutsRows: ['sequenceLength'],
   sequenceLength: ofLength,
   maxDocuments: ofLength,
@@ -77,6 +81,7 @@ export function describePlan({ layouts, sequenceLength, task, trainedTokenIds = 
     sequenceLength && `longer rows are ${plan.cutsRows ? 'cut' : 'left out'}`,
     maxRows && `at most ${formatCount(maxRows, 'sequence')} in a sample`,
     task && `${task.problemType} with ${formatCount(task.outputs.length, 'output')}`,
+    task?.scale && 'the head learns standardized scores',
     'held out by the hash of the content',
     trainedTokenIds.length > 0 && `LoRA also trains ${formatCount(trainedTokenIds.length, 'token')}`,
   ];

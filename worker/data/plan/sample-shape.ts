@@ -28,7 +28,7 @@ export interface Part {
 }
 
 type Decided<Keys extends keyof DataPlan> = { [Key in Keys]-?: Exclude<DataPlan[Key], undefined> };
-type Limits = Decided<'usualLength' | 'cutsRows' | 'sequenceLength'>;
+type Limits = Decided<'usualLength' | 'cutsRows' | 'sequenceLength'> & Pick<DataPlan, 'maxLength'>;
 export type SampleShape = Limits & Decided<'maxDocuments' | 'trainingDocuments'>;
 
 /** The usual lengths. Plain text has a lower one than other rows, as it can be cut anywhere. */
@@ -36,8 +36,10 @@ export const usualLengths = { text: 1024, rows: 4096 };
 
 /** Returns the limits of the length, and the `sequenceLength` that the rows need without packing. */
 export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], kept: DataPlan): Limits {
-  const { sequenceLength: given, contextLength, cutLength } = settings;
+  const { sequenceLength: given, cutLength } = settings;
   if (given !== undefined) return { usualLength: given, cutsRows: true, sequenceLength: given };
+  // Each side of a pair is a sequence of its own, so the sample may be twice as long as the context.
+  const contextLength = Math.min((corpora.some(hasPairs) ? 2 : 1) * settings.contextLength, kept.maxLength ?? Infinity);
   const isText = corpora.every(({ formats }) => formats.join() === 'text');
   const { usualLength = Math.min(usualLengths[isText ? 'text' : 'rows'], contextLength, cutLength ?? Infinity) } = kept;
   const { cutsRows = cutLength !== undefined } = kept;
@@ -46,7 +48,7 @@ export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], 
     longest === undefined
       ? Math.min(usualLength, roundedUp(Math.max(...corpora.map(longestOf))))
       : Math.min(contextLength, roundedUp(longest));
-  return { usualLength, cutsRows, sequenceLength };
+  return { usualLength, ...(contextLength < Infinity && { maxLength: contextLength }), cutsRows, sequenceLength };
 }
 
 /**

@@ -31,6 +31,7 @@ import {
   type LowRank,
   lowRanksOf,
   partOf,
+  rescaled,
   transposed,
   transposedStack,
   withRows,
@@ -394,7 +395,8 @@ async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: Mo
 /** Converts a weight to its state dict entries. The weight is loaded into memory only if it must be transposed. */
 async function toStateDict(mapping: WeightMapping, tensor: ModelTensor): Promise<ModelTensor[]> {
   const entries = stateDictEntries(mapping, tensor.shape);
-  const ordered = await inStateDictOrder(mapping, tensor, entries.length);
+  const inOrder = await inStateDictOrder(mapping, tensor, entries.length);
+  const ordered = mapping.scoreScale ? rescaled(inOrder, mapping.scoreScale, 'unit') : inOrder;
   let end = 0;
   const converted = entries.map((entry): ModelTensor => {
     const first = end;

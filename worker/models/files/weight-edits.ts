@@ -5,6 +5,7 @@ import type { LowRankUpdate } from '../../engine/host-kernels.ts';
 import { nf4BlockSize } from '../../engine/nf4.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
+import type { ScoreScale } from '../../program/pretrained.ts';
 import { loadReads, planReads } from './sharded-reading.ts';
 import {
   bfloat16ReaderOf,
@@ -215,6 +216,26 @@ async function meanRow(table: ModelTensor, width: number): Promise<Float32Array>
     for (let at = 0; at < chunk.length; at++, column = (column + 1) % width) sums[column]! += chunk[at]!;
   }
   return Float32Array.from(sums, (sum) => sum / table.shape[0]!);
+}
+
+/**
+ * Converts a head's weight between the user's unit, which files have, and standardized scores.
+ * @param weight has the axis of the outputs first
+ */
+export function rescaled(
+  weight: ModelTensor,
+  { means, deviations }: ScoreScale,
+  to: 'unit' | 'standard',
+): StreamedTensor {
+  const perOutput = elementsOf(weight.shape) / means.length;
+  return inParts(weight, perOutput, async (values, first) => {
+    await readTensor(weight, values, first);
+    for (const [at, value] of values.entries()) {
+      const output = Math.floor((first + at) / perOutput);
+      values[at] =
+        to === 'unit' ? value * deviations[output]! + means[output]! : (value - means[output]!) / deviations[output]!;
+    }
+  });
 }
 
 /** Quantizes a weight to NF4 and back, as QLoRA does. The weight must be in PyTorch's order, `[outputs, inputs]`. */

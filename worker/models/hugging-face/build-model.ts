@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { maxUsefulDocuments } from '../../data/corpus/packing.ts';
 import { type Quantization, quantizations } from '../../engine/quantized-matrix.ts';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
+import { applyLayers, scoreScaling } from '../../program/layers.ts';
 import { optionProblems } from '../../program/options.ts';
 import {
   type InitialAdapter,
@@ -10,6 +11,7 @@ import {
   type ProblemType,
   pretrainedLayers,
   problemTypes,
+  type ScoreScale,
   type TrainableTokens,
   type WeightMapping,
   withNewWeights,
@@ -40,6 +42,8 @@ export interface BuildOptions {
   packed?: boolean;
   /** If `packed` is set, the maximum number of documents per sample. See `multiHeadAttention`. Default: no limit. */
   maxDocuments?: number | undefined;
+  /** If `packed` is set, the most tokens of one document. A sample may then exceed the context. Default: the sample's. */
+  maxDocumentLength?: number | undefined;
   /**
    * Builds a classifier with these class names, in the order of their label ids. If the pretrained head has other class
    * names, a new head is initialized. A decoder scores the last token that is not `tokenizer.padTokenId`, and must be
@@ -48,6 +52,11 @@ export interface BuildOptions {
   labels?: readonly string[];
   /** The `problem_type` of an exported classifier, for a program with its own loss. Default: that of the loss. */
   problemType?: ProblemType;
+  /**
+   * Lets the head of a regression learn standardized scores. The model still outputs the scores themselves, and so does
+   * its export. Default: none.
+   */
+  scoreScale?: ScoreScale | undefined;
   /**
    * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. Default: a
    * classifier if `labels` is set, and otherwise the head of the model.
@@ -78,6 +87,8 @@ const buildOptions = z.strictObject({
   sequenceLength: size.optional(),
   packed: z.boolean().default(false),
   maxDocuments: size.optional(),
+  maxDocumentLength: size.optional(),
+  scoreScale: z.strictObject({ means: z.array(z.number()), deviations: z.array(z.number().positive()) }).optional(),
   labels: z.array(z.string()).min(1).optional(),
   problemType: z.enum(problemTypes).optional(),
   head: z.literal('none').optional(),
@@ -148,7 +159,8 @@ export function buildModel(
       : undefined;
   const { attentionDropout, routerAuxLossCoef, maxDocuments, sequenceLength: length } = options;
   const sequenceLength = (maxLength: number) => {
-    if (length !== undefined && length <= maxLength) return length;
+    const documentLength = options.packed ? options.maxDocumentLength : undefined;
+    if (length !== undefined && (documentLength ?? length) <= maxLength) return length;
     throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
   };
   const { isDecoder } = classesOfFamily(config);
@@ -171,8 +183,18 @@ export function buildModel(
   const task = { sequenceLength, backbone: multimodal ? textBackbone : 'model' };
   const padTokenId = tokenizer?.padTokenId ?? padTokenIdOf(config);
   const { inputs, outputs } = buildWithHead(nn, config, head, task, { padTokenId, positions, maxDocuments });
-  const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
+  const { scoreScale } = options;
+  const scaled = scoreScale ? applyLayers(outputs, scoreScaling(scoreScale)) : outputs;
+  const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs: scaled });
+  const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const problems: string[] = [];
+  if (scoreScale?.means.some((mean) => mean !== 0) && !classifier?.name.endsWith('/bias'))
+    problems.push('the model has no head with a bias; set the means of scoreScale to 0');
+  if (
+    scoreScale !== undefined &&
+    [scoreScale.means, scoreScale.deviations].some((each) => each.length !== labels?.length)
+  )
+    problems.push('scoreScale needs a mean and a deviation for each of labels');
   if (mergedLora !== undefined) problems.push(...mergedLora.contradictions({}));
   else if (adapter === undefined) problems.push(...(lora?.problems() ?? []));
   else problems.push(...lora!.contradictions(options.lora!), ...obstaclesToContinuing(nn.weights, adapter, lora!));
@@ -197,7 +219,6 @@ export function buildModel(
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
-  const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
   const ofAdapter = adapter && lineageOf(config.json).quantization;
   const quantization = options.quantization ?? (lora && ofAdapter);
@@ -209,10 +230,14 @@ export function buildModel(
     // contains a slash, and stays unchanged.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const shape = shapes.get(each.name);
-    const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
+    const isOfClassifier = classifier !== undefined && moduleOf(each) === moduleOf(classifier);
+    const isNew = isRelabeled && isOfClassifier;
+    // Only the bias carries the mean.
+    const means = scoreScale?.means.map((mean) => (each.name.endsWith('/bias') ? mean : 0));
     return {
       ...withSavedKeys(each, savedKey),
       ...(isNew && { role: 'newHead' }),
+      ...(isOfClassifier && means && { scoreScale: { ...scoreScale!, means } }),
       ...(quantization && isQuantizable(each, shape, quantization) && { quantized: shape!, ...format }),
       ...(mergedLora && { isMerged: true, wasQuantized: ofAdapter === 'nf4' && isQuantizable(each, shape, 'nf4') }),
     };

@@ -13,6 +13,7 @@ import type { FileTensor, SourceTensor, StreamedTensor } from '../files/source-t
 import {
   concatenated,
   partOf,
+  rescaled,
   roundedToNf4,
   selectRows,
   transposed,
@@ -192,7 +193,11 @@ class Matcher {
     return {
       mapping,
       origin: isChanged ? 'adapter' : unchangedOrigin,
-      source: { ...values, storedAs, ...transpositionOf(mapping, shape) },
+      source: {
+        ...(mapping.scoreScale ? rescaled(values, mapping.scoreScale, 'standard') : values),
+        storedAs,
+        ...transpositionOf(mapping, shape),
+      },
       stored: entries[0]!.stored,
     };
   }

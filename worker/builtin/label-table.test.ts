@@ -1,0 +1,227 @@
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { cpSync, readFileSync } from 'node:fs';
+import { labelRules } from '../data/labels/label-readings.ts';
+import type { PlannedData } from '../data/plan/data-plan.ts';
+import { createScope, withScope } from '../data/scope.ts';
+import { DataServer } from '../data/testing/data-server.ts';
+import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
+import { loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+
+const single = 'single_label_classification';
+const multi = 'multi_label_classification';
+const times = <T>(length: number, of: (at: number) => T) => Array.from({ length }, (_, at) => of(at));
+const wordOf = (number: number) => String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'[Number(digit)]!);
+const headOf = (names: string[], problemType?: string) => ({
+  head: { architectures: ['LlamaForSequenceClassification'], id2label: { ...names }, problem_type: problemType },
+});
+
+/** The labels of the rows, the job's settings, and the reading with its outputs or else the refusal. */
+type Case = [labels: unknown[], settings: Record<string, unknown>, expected: string | RegExp];
+
+/** For each row of the table, in its order. Each refusal stands beside its advice, and beside an ordinary file. */
+const cases: Case[][] = [
+  [
+    [[1, 2, 5], { problemType: 'regression' }, 'regression score: label'],
+    [[1.5, 2.5], { problemType: single }, `${single} class: 1.5 2.5`],
+    [
+      [
+        [0, 1],
+        [1, 0],
+      ],
+      { listFormat: 'multi-hot' },
+      `${multi} vector: 0 1`,
+    ],
+    [['a', 'b'], { listFormat: 'indices' }, /has no lists; remove listFormat/],
+  ],
+  [[['1,5', '2'], { classes: ['2', '1,5'] }, `${single} class: 2 1,5`]],
+  [
+    [[1, 3, 4], headOf(['stars'], 'regression'), 'regression score: stars'],
+    [
+      [
+        [1, 3],
+        [4, 2],
+      ],
+      headOf(['x', 'y'], 'regression'),
+      'regression vector: x y',
+    ],
+  ],
+  [
+    [[0, 0.9, 1], headOf(['LABEL_0']), `${multi} score: LABEL_0`],
+    [[-3.5, 7.25], headOf(['LABEL_0']), 'regression score: LABEL_0'],
+  ],
+  [
+    [[0, 1, 2, 3], headOf(['LABEL_0']), /the model has one output; .*problemType: regression; .*problemType: single_/],
+    [[0, 1, 2, 3], { ...headOf(['LABEL_0']), problemType: 'regression' }, 'regression score: LABEL_0'],
+    [['no', 'yes'], headOf(['LABEL_0']), `${single} class: no yes`],
+  ],
+  [
+    [['sun', 'Moon'], headOf(['tide', 'sun', 'moon']), `${single} class: tide sun moon`],
+    [['1.1', '2.1'], headOf(['1.1', '1.10', '2.1']), `${single} class: 1.1 1.10 2.1`],
+    [[['sun'], ['sun', 'moon']], headOf(['tide', 'sun', 'moon'], multi), `${multi} set: tide sun moon`],
+    [[0, 1, 2], headOf(['tide', 'sun', 'moon']), `${single} class: tide sun moon`],
+    [[0, 1], headOf(['tide', 'sun', 'moon']), `${single} class: 0 1`],
+    [['sun', 'rope'], headOf(['tide', 'sun', 'moon']), `${single} class: rope sun`],
+  ],
+  [
+    [['1', '1,5', '5'], {}, /'1,5', which may be a number; .*decimal point/],
+    [['35%', '40%'], {}, /'35%', which may be a number/],
+    [['35%', '40%'], { problemType: single }, `${single} class: 35% 40%`],
+    [['1.2.3', '1.2.4'], {}, `${single} class: 1.2.3 1.2.4`],
+    [['none', '35%'], {}, `${single} class: 35% none`],
+  ],
+  [
+    [['1.1', '1.10', '2.1'], {}, /'1.1' and '1.10', which are one number; for classes, .*; for scores, /],
+    [['1.1', '1.10'], { problemType: single }, `${single} class: 1.1 1.10`],
+    [['1', '1.0', '1.5'], {}, 'regression score: label'],
+  ],
+  [
+    [['0', '1', 'NA'], {}, /'NA' among numbers, .*set classes: \["0", "1"\] and maxSkippedSamples: 20; /],
+    [[0, 1, -100], {}, /'-100' among numbers/],
+    [['0', '1', 'NA'], { classes: ['0', '1'], maxSkippedSamples: 20 }, `${single} class: 0 1`],
+    [['EU', 'NA', 'ASIA'], {}, `${single} class: ASIA EU NA`],
+  ],
+  [
+    [times(60, (at) => 100 + 7 * at), {}, /has 60 whole numbers, of which 60 occur once; for classes, /],
+    [times(180, (at) => 7 * (at % 60)), {}, `${single} class: ${times(60, (at) => 7 * at).join(' ')}`],
+    [times(61, (at) => at % 60), {}, `${single} class: ${times(60, (at) => at).join(' ')}`],
+  ],
+  [
+    [['[tax, law]', '[sport]'], {}, /'\[tax, law\]', which may be several labels; .*as a list/],
+    [['tax', 'law', 'tax,law'], {}, /'tax,law', which may be several labels/],
+    [['[BUG]', 'Food, Drink'], {}, `${single} class: Food, Drink [BUG]`],
+  ],
+  [
+    [
+      [
+        [4, 2],
+        [1, 5],
+      ],
+      {},
+      /lists of one length, .*problemType: regression; .*listFormat: indices/,
+    ],
+    [
+      [
+        [0.5, 2],
+        [1, 5],
+      ],
+      {},
+      /lists of fractions/,
+    ],
+    [
+      [
+        [1, 0],
+        [0, 1],
+      ],
+      {},
+      /listFormat: multi-hot; .*listFormat: indices/,
+    ],
+    [
+      [
+        [4, 2],
+        [1, 5],
+      ],
+      { listFormat: 'indices' },
+      `${multi} set: 1 2 4 5`,
+    ],
+    [[[4, 2], [1]], {}, `${multi} set: 1 2 4`],
+  ],
+  [
+    [
+      [
+        ['tax', 'law'],
+        ['law', 'sport'],
+      ],
+      {},
+      `${multi} set: law sport tax`,
+    ],
+    [['["caf\\u00e9", "27\\" screen"]', '["tax"]'], {}, `${multi} set: 27" screen café tax`],
+    [
+      [
+        [1, 0, 1],
+        [0, 0, 1],
+      ],
+      {},
+      `${multi} vector: 0 1 2`,
+    ],
+  ],
+  [
+    [[3.5, 1], {}, 'regression score: label'],
+    [[3.5, 'NA'], {}, /has fractions, and also the class 'NA'/],
+  ],
+  [[['spam', 2], {}, `${single} class: 2 spam`]],
+];
+
+describe('the labels of text-classification', () => {
+  let server: DataServer;
+  before(async () => (server = await DataServer.start()));
+  after(() => server.close());
+
+  function write(labels: unknown[]): string {
+    const rows = times(Math.max(60, labels.length), (at) => ({ text: wordOf(at), label: labels[at % labels.length] }));
+    return server.write(`${randomUUID()}.jsonl`, rows.map((row) => JSON.stringify(row)).join('\n'));
+  }
+
+  async function taskOf(labels: unknown[], { head, ...settings }: Record<string, unknown>) {
+    const name = randomUUID();
+    cpSync(fixture('llama3'), server.path(name), { recursive: true });
+    const config = JSON.parse(readFileSync(server.path(`${name}/config.json`), 'utf8'));
+    server.write(`${name}/config.json`, JSON.stringify({ ...config, ...(head as object) }));
+    const program = await loadBuiltin('text-classification');
+    const given = { model: server.path(name), data: write(labels), validationSplit: 0, ...settings };
+    const parameters = parseParameters(program, given);
+    const scope = createScope(Number(settings['maxSkippedSamples'] ?? 0));
+    const dataset = await withScope(scope, () => program.data({ parameters } as never));
+    return (dataset as unknown as { planned: PlannedData }).planned.plan.task!;
+  }
+
+  for (const [at, { when }] of labelRules.entries())
+    it(`are read by the table if ${when}`, async () => {
+      for (const [labels, settings, expected] of cases[at]!) {
+        const reading = taskOf(labels, settings).then(
+          (task) => `${task.problemType} ${task.reading}: ${task.outputs.join(' ')}`,
+        );
+        if (typeof expected === 'string') assert.equal(await reading, expected);
+        else await assert.rejects(reading, expected);
+      }
+    });
+
+  it('have the same table in the guide', () => {
+    const guide = readFileSync(new URL('../../docs/guides/classifiers.md', import.meta.url), 'utf8');
+    const table = /^\| if +\|.*\n.*\n((?:\|.*\n)+)/m.exec(guide)![1]!;
+    const firstCells = table
+      .trim()
+      .split('\n')
+      .map((line) => line.split('|')[1]!.trim());
+    assert.deepEqual(
+      firstCells,
+      labelRules.map(({ when }) => when),
+    );
+  });
+
+  it('are standardized if a score exceeds 10, without a mean for a decoder, whose head has no bias', async () => {
+    assert.equal((await taskOf([-9.5, 10], {})).scale, undefined);
+    assert.deepEqual((await taskOf([100.5, 900.5], {})).scale, { means: [0], deviations: [400] });
+    const several = await taskOf(
+      [
+        [10, 0.5],
+        [30, 1.5],
+      ],
+      { problemType: 'regression' },
+    );
+    assert.deepEqual(several.scale, { means: [0, 0], deviations: [10, 0.5] });
+    await assert.rejects(taskOf([1999.5, 2000.5], {}), /cannot reach without a bias; subtract 2000 from them/);
+  });
+
+  it('are refused if a source has only the score -1', async () => {
+    const settings = { validationData: write([-1]), validationSplit: undefined };
+    await assert.rejects(taskOf([0.5, 4.5], settings), /all rows of .* have the label -1/);
+    assert.equal((await taskOf([-1, 0.5], {})).reading, 'score');
+  });
+
+  it('are refused if lists have more than 10,000 classes', async () => {
+    const lists = times(60, (row) => times(170 + (row % 2), (at) => `c${200 * row + at}`));
+    await assert.rejects(taskOf(lists, {}), /has more than 10,000 classes/);
+  });
+});

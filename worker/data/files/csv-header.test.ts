@@ -1,0 +1,64 @@
+import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
+import type { DataFile } from './files.ts';
+import { readRows } from './rows.ts';
+
+async function read(content: string, name = 'a.csv', columns = ['text', 'label'], chunkBytes = 7) {
+  const bytes = Buffer.from(content);
+  const file: DataFile = {
+    name,
+    size: async () => bytes.length,
+    async *stream() {
+      for (let at = 0; at < bytes.length; at += chunkBytes) yield bytes.subarray(at, at + chunkBytes);
+    },
+  };
+  const options = { columns, numberColumns: ['label'], sampleBy: 'line', skip: assert.ifError } as const;
+  return await Array.fromAsync(readRows(file, options), ({ value }) => value);
+}
+
+describe('a table as a spreadsheet saves it', () => {
+  it('has the same rows with any separator, title, case of the header, and repeated header', async () => {
+    const text = fc.string({ unit: fc.constantFrom(...'a é,;\t"\n'), minLength: 1 }).map((each) => `x${each}`);
+    const rows = fc.array(fc.record({ text, label: fc.constantFrom('ham', 'spam') }, { noNullPrototype: true }), {
+      minLength: 1,
+      maxLength: 5,
+    });
+    const titles = fc.constantFrom('', 'Tickets of March\r\n', 'Tickets, March;\r\n\r\n', 'label\r\n', 'sep=S\r\n');
+    const property = fc.asyncProperty(
+      rows,
+      fc.constantFrom(...',;\t'),
+      titles,
+      fc.boolean(),
+      fc.boolean(),
+      async (expected, separator, title, hasCapitals, isJoined) => {
+        const cell = (value: string) =>
+          value.includes(separator) || /["\n]/.test(value) ? `"${value.replaceAll('"', '""')}"` : value;
+        const header = hasCapitals ? ['Text', 'LABEL'] : ['text', 'label'];
+        const table = [header, ...expected.map((row) => [row.text, row.label])]
+          .map((cells) => `${cells.map(cell).join(separator)}\r\n`)
+          .join('');
+        const content = title.replace('S', separator) + table + (isJoined ? `\ufeff${table}` : '');
+        assert.deepEqual(await read(content), isJoined ? [...expected, ...expected] : expected);
+      },
+    );
+    await fc.assert(property, { seed: 1, numRuns: 300 });
+  });
+
+  it('may have decimal commas in its numbers only if it has semicolons', async () => {
+    assert.deepEqual(await read('text;label\n1,5;-2,25\n'), [{ text: '1,5', label: '-2.25' }]);
+    assert.deepEqual(await read('text,label\na,"2,25"\n'), [{ text: 'a', label: '2,25' }]);
+  });
+
+  it('ignores the case only if nothing matches exactly', async () => {
+    assert.deepEqual(await read('Text,text,label\na,b,c\n'), [{ Text: 'a', text: 'b', label: 'c' }]);
+  });
+
+  it('keeps the commas of its only column if it is named .tsv, or says sep=;', async () => {
+    assert.deepEqual(await read('text\na, b\n', 'a.tsv', ['text']), [{ text: 'a, b' }]);
+    assert.deepEqual(await read('sep=;\ntext\na, b\n', 'a.csv', ['text']), [{ text: 'a, b' }]);
+  });
+
+  it("has the columns of its first line if no line has the job's, so that an error can list them", async () => {
+    assert.deepEqual(await read('body;class\na;b\n'), [{ body: 'a', class: 'b' }]);
+  });
+});

@@ -1,0 +1,50 @@
+import { cellsOf, csvRecords } from './csv-records.ts';
+
+/* Spreadsheets save tables with a title, with semicolons or tabs, and with capitals in the header. */
+
+export interface CsvHeader {
+  /** The line on which the header begins. The lines above it are no rows. */
+  line: number;
+  separator: string;
+  /** Whether the job's columns were found only by ignoring their case. */
+  ignoresCase: boolean;
+}
+
+const maxHeaderLine = 10;
+
+/**
+ * Returns the first of the first ten lines that has one set of `neededColumns`. If none has, the first line with
+ * columns is the header, so that an error can list them.
+ * @param head the beginning of the file
+ */
+export async function findHeader(
+  head: Uint8Array,
+  isTsv: boolean,
+  neededColumns: readonly (readonly string[])[],
+): Promise<CsvHeader> {
+  // A table of one column has no separator, so only Excel's `sep=` or the extension tells which characters are text.
+  const stated = /^"?sep=([,;\t])/.exec(Buffer.from(head.subarray(0, 6)).toString())?.[1];
+  const candidates: (Omit<CsvHeader, 'ignoresCase'> & { names: string[] })[] = [];
+  const hasColumns = (names: string[], fold: (name: string) => string) =>
+    neededColumns.some((needed) => needed.every((column) => names.some((name) => fold(name) === fold(column))));
+  for (const separator of stated ?? (isTsv ? '\t,;' : ',;\t')) {
+    const { value: records = [] } = await csvRecords(
+      [Buffer.concat([head, Buffer.from('\n')])],
+      Infinity,
+      separator,
+    ).next();
+    for (const { text, firstLine: line } of records.slice(stated ? 1 : 0, maxHeaderLine)) {
+      const names = (cellsOf(text!, [], separator) ?? []).map((cell) => Buffer.from(cell, 'latin1').toString().trim());
+      if (line === 1 && hasColumns(names, String)) return { line, separator, ignoresCase: false };
+      candidates.push({ line, separator, names });
+    }
+  }
+  candidates.sort((a, b) => a.line - b.line);
+  const exact = candidates.find(({ names }) => hasColumns(names, String));
+  const folded = candidates.find(({ names }) => hasColumns(names, (name) => name.toLowerCase()));
+  const widest = candidates
+    .filter(({ line }) => line === candidates[0]!.line)
+    .toSorted((a, b) => b.names.length - a.names.length);
+  const { line = 1, separator = ',' } = exact ?? folded ?? widest[0] ?? {};
+  return { line, separator, ignoresCase: exact === undefined };
+}
