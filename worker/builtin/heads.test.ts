@@ -268,7 +268,7 @@ describe('classifiers and reward models', function () {
           { classes: ['x', 'y', 'z'] },
           /not a list of 3 numbers.*a name for each number/,
         ],
-        [[0.5, 1.5], { problemType: several }, /has 1.5, and not a probability/],
+        [[0.5, 1.5], { problemType: several }, /has fractions, and labels outside 0 to 1/],
         [[0, 1], { validationData: withLabels(0.5) }, /validation data has a fraction, and not a class/],
       ];
       for (const [labels, parameters, expected] of cases)
