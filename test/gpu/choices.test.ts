@@ -7,6 +7,7 @@ import { formatBytes } from '../../worker/format.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 import llama from '../bench/programs/llama.ts';
+import { longJobs, planExample } from './examples.ts';
 
 /** The table of sharded weights in docs/benchmarks.md. */
 const jobs = [
@@ -34,4 +35,25 @@ describe('the choice of Auto for large jobs @long', function () {
       assert.ok(peakBytes(planned) <= budgetBytes);
       assert.equal(planned.strategy.sharding, sharding);
     });
+});
+
+describe('the estimate of a long sequence', function () {
+  this.timeout(600_000);
+  for (const [title, job] of Object.entries(longJobs))
+    it(`fits ${title} ${title.includes('packed') ? '@integration @slow' : '@long'}`, async () => {
+      const { planned } = await planExample(job);
+      assert.ok(peakBytes(planned) <= planned.machine.deviceBytes);
+      assert.match(planned.notes.join(), /rows in \d+ chunks, attention in \d+ groups of heads/);
+    });
+
+  it('names a length in its refusal that fits, and that is close to the longest @long', async () => {
+    const job = longJobs['81,920 tokens of an 8B model on an L4'];
+    const planAt = (sequenceLength: number) =>
+      planExample({ ...job, parameters: { ...job.parameters, sequenceLength } }).then(() => 'fits', String);
+    const refusal = await planAt(262_144);
+    const longest = Number(/lower sequenceLength to (\d+), about the longest that fits/.exec(refusal)?.[1]);
+    assert.ok(longest >= 81_920, refusal);
+    assert.equal(await planAt(longest), 'fits');
+    assert.match(await planAt(1024 * Math.ceil((1.15 * longest) / 1024)), /no plan fits/);
+  });
 });

@@ -26,7 +26,7 @@ import { defineTraining, type TrainingProgram } from '../../worker/program/defin
 import { cases } from '../bench/fine-tuning/cases.ts';
 import benchProgram from '../bench/fine-tuning/program.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
-import { assertFitsItsPool, largeJobs, planExample } from './examples.ts';
+import { assertFitsItsPool, largeJobs, longJobs, planExample } from './examples.ts';
 
 interface Model {
   config: Record<string, unknown>;
@@ -337,6 +337,12 @@ describe('compiling for a GPU without one @e2e @linux', function () {
       console.log(`      ${assertFitsItsPool(planned, target)}; ${planned.strategy.microBatches} micro-batches`);
       // The count that the Hub shows for Qwen/Qwen3-8B.
       if (title.includes('8B')) assert.equal(parameterCount(planned.captured), 8_190_735_360);
+    }).timeout(1_800_000);
+
+  for (const [title, job] of Object.entries(longJobs))
+    it(`fits ${title} @long`, async () => {
+      const { planned, target } = await planExample(job, (xla, gpu) => devicelessTarget(xla, gpu, withPlugin));
+      console.log(`      ${assertFitsItsPool(planned, target)}; ${planned.notes.join('; ')}`);
     }).timeout(1_800_000);
 
   it("refuses README's 8B job for a single L4, with advice @long", async () => {

@@ -67,6 +67,37 @@ export const largeJobs = {
   'gpt-oss-120b with LoRA': { example: 'gpt-oss-120b', parameters: published('gpt-oss-120b') },
 } satisfies Record<string, PublishedJob>;
 
+/** QLoRA on one GPU. Only the sizes matter, so the model is Qwen3-8B with those of a Llama. */
+const longQlora = (gpu: string, sequenceLength: number, sizes: object, packing = false): PublishedJob => ({
+  example: 'chat-8b',
+  gpu,
+  ...exact,
+  workers: { replicas: 1, processesPerWorker: 1 },
+  training: { globalBatchSize: 1 },
+  parameters: {
+    ...published('qwen3-8b'),
+    config: { vocab_size: 128_256, max_position_embeddings: 2 ** 20, ...sizes },
+    lora: { rank: 32, targetModules: 'all-linear' },
+    quantization: 'nf4',
+    sequenceLength,
+    packing,
+  },
+});
+const sizesOf8b = { num_hidden_layers: 32, intermediate_size: 14_336 };
+
+/** Jobs that fit only by the techniques for long sequences. */
+export const longJobs = {
+  '393,216 tokens of an 8B model on an H100': longQlora('h100', 393_216, sizesOf8b),
+  '81,920 tokens of an 8B model on an L4': longQlora('l4', 81_920, sizesOf8b),
+  '81,920 packed tokens of an 8B model on an L4': longQlora('l4', 81_920, sizesOf8b, true),
+  '131,072 tokens of Qwen3-8B in full on 32 H100': {
+    ...chat8b,
+    ...exact,
+    training: { globalBatchSize: 32 },
+    parameters: { ...published('qwen3-8b'), config: { max_position_embeddings: 131_072 }, sequenceLength: 131_072 },
+  },
+} satisfies Record<string, PublishedJob>;
+
 /** Plans a job as its workers would, by default without compiling. */
 export async function planExample(
   { example, gpu = 'h100', ...changes }: PublishedJob,

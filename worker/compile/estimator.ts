@@ -137,8 +137,8 @@ export class Estimator {
    */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
-    const { microBatches, lossChunks, rowChunks, headGroups } = strategy;
-    const key = JSON.stringify([periods, microBatches, lossChunks, rowChunks, headGroups, gathering]);
+    const { microBatches, lossChunks, rowChunks, headGroups, queryBlocks } = strategy;
+    const key = JSON.stringify([periods, microBatches, lossChunks, rowChunks, headGroups, queryBlocks, gathering]);
     if (!this.#validationBytes.has(key)) {
       const ordered = await this.#builder.orderEvaluation(strategy, step, periods);
       this.#validationBytes.set(key, ordered?.plan(step.graph, estimatedBytes(this.#builder.target)).extraBytes ?? 0);

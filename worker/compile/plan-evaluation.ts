@@ -49,12 +49,16 @@ export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Gra
 export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,
-  { lossChunks, rowChunks, headGroups }: Chunking,
+  { lossChunks, rowChunks, headGroups, queryBlocks }: Chunking,
   gathers: WeightGathers | undefined,
 ): OrderedEvaluation {
   const chunked = chunkLoss(captured, lossChunks) ?? captured;
   const { graph, actions, idle, borrowed }: SegmentedInference = compiler
-    ? segmentInference(chunked, { ...outlineOptions(chunked, compiler.settings), rowChunks, headGroups }, gathers)
+    ? segmentInference(
+        chunked,
+        { ...outlineOptions(chunked, compiler.settings), rowChunks, headGroups, queryBlocks },
+        gathers,
+      )
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
@@ -74,6 +78,7 @@ export function orderEvaluation(
       lossChunks,
       rowChunks,
       headGroups,
+      queryBlocks,
     };
   };
   return { graph, plan };

@@ -35,11 +35,12 @@ export interface StepOptions {
   quantizedBits?: QuantizedBits | undefined;
   /** Whether the device multiplies in FP8. The planner sets this from its target. */
   multipliesFp8?: boolean;
-  /** Each of the next seven options overrides one field of the `Strategy`. The planner chooses the unset fields. */
+  /** Each of the next eight options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
   rowChunks?: number | undefined;
   headGroups?: number | undefined;
+  queryBlocks?: number | undefined;
   replay?: number | undefined;
   regathered?: number | undefined;
   transposedCopies?: number | undefined;
@@ -114,7 +115,7 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
-  const { rowChunks, headGroups, replay, gradientType = 'f32', quantizedBits } = options;
+  const { rowChunks, headGroups, queryBlocks, replay, gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches > 1;
@@ -137,6 +138,7 @@ export function segmentedStep(
     recomputation,
     rowChunks,
     headGroups,
+    queryBlocks,
     replay,
     allReduce,
     sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },

@@ -88,5 +88,6 @@ export function mayReturnNanWithMask(keys: number): boolean {
  */
 export function cudnnWorkspaceBytes({ q, k }: AttentionShapes, documentsPerSample: number): number {
   const hasGroupedQueries = q.shape[2] !== k.shape[2];
-  return documentsPerSample * elementsOf(q.shape) * (hasGroupedQueries ? 8 : 4);
+  const keysOfQueryHeads = hasGroupedQueries ? elementsOf(q.shape.with(1, k.shape[1]!)) : 0;
+  return 4 * documentsPerSample * (elementsOf(q.shape) + keysOfQueryHeads);
 }

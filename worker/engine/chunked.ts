@@ -31,6 +31,12 @@ export type ChunkedAttrs = {
 
 export const chunkIndexType: TensorType = { shape: [], type: 'i32' };
 
+/** Divides `length` into chunks of `size`, and a smaller chunk for what remains. */
+export function chunkRunsOf(length: number, size: number): Omit<ChunkRun, 'body'>[] {
+  const remainder = length % size;
+  return [{ count: Math.floor(length / size), size }, ...(remainder > 0 ? [{ count: 1, size: remainder }] : [])];
+}
+
 export function chunkedAttrsOf({ kernel, attrs }: KernelCall): ChunkedAttrs | undefined {
   return kernel === chunkedKernel ? (attrs as ChunkedAttrs) : undefined;
 }

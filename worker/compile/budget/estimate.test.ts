@@ -19,6 +19,7 @@ function candidate(changes: Partial<Candidate> = {}, sharding: Strategy['shardin
       lossChunks: 1,
       rowChunks: 1,
       headGroups: 1,
+      queryBlocks: 1,
       replay: 0,
       microBatches: 1,
       regathered: 0,

@@ -106,7 +106,7 @@ function describeCopies(share: number): string {
 
 export function describeCandidate({ strategy, recomputedFraction, multipliesFp8 }: Candidate): string {
   const { forwardSegments, lossChunks, microBatches, sharding, regathered, transposedCopies } = strategy;
-  const { rowChunks, headGroups, replay } = strategy;
+  const { rowChunks, headGroups, queryBlocks, replay } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);
   return [
     ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
@@ -116,6 +116,7 @@ export function describeCandidate({ strategy, recomputedFraction, multipliesFp8 
     ...(replay > 0 ? ['recomputation across segments'] : []),
     ...(rowChunks > 1 ? [`rows in ${rowChunks} chunks`] : []),
     ...(headGroups > 1 ? [`attention in ${headGroups} groups of heads`] : []),
+    ...(queryBlocks > 1 ? [`mask of packed rows in ${queryBlocks} blocks`] : []),
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
     ...(forwardSegments > 1 ? [`about ${forwardSegments} forward segments`] : []),

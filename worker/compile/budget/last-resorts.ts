@@ -1,6 +1,6 @@
 import { lastResortLevel, maxRecomputationLevel } from '../recomputation/select.ts';
 import type { Candidate } from './estimate.ts';
-import { type Dimension, minSaving, type SearchSpace, type StrategySearch } from './search.ts';
+import { type Dimension, fastestStrategy, minSaving, type SearchSpace, type StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
 /*
@@ -10,46 +10,65 @@ import type { Strategy } from './strategy.ts';
  */
 
 const chunkDimensions = ['rowChunks', 'headGroups'] as const;
-/** The search gives up on a series of changes once this many in a row have saved nothing. */
+/** The search stops making chunks smaller once this many changes in a row have saved nothing. */
 const maxFailures = 2;
 
 /**
  * Continues a search that has found nothing within the budget. Returns a candidate that fits, or else the one with the
- * lowest peak. Chunks cost almost no time, so the search takes all that help before it replays a segment.
+ * lowest peak. Blocks of queries cost the most time, so they come last.
  */
 export async function withLastResorts(
   search: StrategySearch,
   space: SearchSpace,
   budgetBytes: number,
 ): Promise<Candidate> {
-  const ordinary = (await search.descend(0)).at(-1)!;
-  let chunked = await withFinestChunks(search, space, ordinary);
+  let smallest: Candidate | undefined;
+  for (const queryBlocks of space.queryBlocks) {
+    const candidate = await withChunksAndReplays(
+      search,
+      space,
+      { ...fastestStrategy(space), queryBlocks },
+      budgetBytes,
+    );
+    if (candidate.deviceBytes <= budgetBytes) return candidate;
+    if (smallest === undefined || savesMemory(candidate, smallest)) smallest = candidate;
+  }
+  return smallest!;
+}
+
+/** Chunks cost almost no time, so the search takes all that help before it replays a segment. */
+async function withChunksAndReplays(
+  search: StrategySearch,
+  space: SearchSpace,
+  start: Strategy,
+  budgetBytes: number,
+): Promise<Candidate> {
+  let chunked = await withFinestChunks(search, space, start);
   const mayRecomputeAll = space.recomputation.length > maxRecomputationLevel;
   if (chunked.deviceBytes > budgetBytes && mayRecomputeAll) {
     const recomputed = (await search.estimate({ ...chunked.strategy, recomputation: lastResortLevel }))!;
-    if (savesMemory(recomputed, chunked)) chunked = await withFinestChunks(search, space, recomputed);
+    if (savesMemory(recomputed, chunked)) chunked = await withFinestChunks(search, space, recomputed.strategy);
   }
   if (chunked.deviceBytes <= budgetBytes) return await search.relax(chunked, budgetBytes);
 
   // Long segments keep fewer inputs. Replays do that too, and then short segments need less memory.
-  const fewest = Math.max(space.forwardSegments[0]!, chunked.strategy.forwardSegments);
+  const fewest = space.forwardSegments[0]!;
   const counts = space.replay.length === 1 ? [] : space.forwardSegments.filter((count) => count >= fewest);
   let smallest = chunked;
-  let failures = 0;
   for (const forwardSegments of counts) {
-    const start = (await search.estimate({ ...chunked.strategy, forwardSegments }))!;
-    const { strategy } = await withFinestChunks(search, space, start, ['lossChunks']);
+    const { strategy } = await withFinestChunks(search, space, { ...chunked.strategy, forwardSegments }, [
+      'lossChunks',
+    ]);
     const replayed = (await search.estimate({ ...strategy, replay: space.replay.at(-1)! }))!;
     if (replayed.deviceBytes <= budgetBytes) return await withFewestReplays(search, space, replayed, budgetBytes);
-    failures = savesMemory(replayed, smallest) ? 0 : failures + 1;
-    if (failures === 0) smallest = replayed;
-    if (failures === maxFailures) break;
+    if (savesMemory(replayed, smallest)) smallest = replayed;
+    else if (forwardSegments > chunked.strategy.forwardSegments) break;
   }
   return smallest;
 }
 
-export function usesLastResorts({ rowChunks, headGroups, replay, recomputation }: Strategy): boolean {
-  return rowChunks > 1 || headGroups > 1 || replay > 0 || recomputation > maxRecomputationLevel;
+export function usesLastResorts({ rowChunks, headGroups, queryBlocks, replay, recomputation }: Strategy): boolean {
+  return Math.max(rowChunks, headGroups, queryBlocks) > 1 || replay > 0 || recomputation > maxRecomputationLevel;
 }
 
 function savesMemory(candidate: Candidate, before: Candidate): boolean {
@@ -63,11 +82,11 @@ function savesMemory(candidate: Candidate, before: Candidate): boolean {
 async function withFinestChunks(
   search: StrategySearch,
   space: SearchSpace,
-  start: Candidate,
+  start: Strategy,
   dimensions?: readonly Dimension[],
 ): Promise<Candidate> {
   const descendFrom = async (strategy: Strategy) => (await search.descend(0, strategy, dimensions)).at(-1)!;
-  let best = await descendFrom(start.strategy);
+  let best = await descendFrom(start);
   let { strategy } = best;
   for (let failures = 0; failures < maxFailures; ) {
     const [rowChunks, headGroups] = chunkDimensions.map(

@@ -6,7 +6,7 @@ import type { Graph } from '../../graph/graph.ts';
 import { blocksPerSegment } from '../../graph/partition.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { rowCountOf } from '../chunks/chunk-rows.ts';
-import { headCountOf } from '../chunks/group-heads.ts';
+import { headCountOf, queryBlockCountOf } from '../chunks/split-attention.ts';
 import type { StepOptions } from '../plan-step.ts';
 import type { PlanTarget } from '../plan-target.ts';
 import { workingShards } from '../planned-sharding.ts';
@@ -106,12 +106,15 @@ export function shardingOptions(
 }
 
 /** The values of the fields that last-resorts.ts changes. These work on segments, so they need XLA. */
-function lastResortsOf({ rowChunks, headGroups, replay }: SearchOptions, graph: Graph, { compiler }: PlanTarget) {
-  if (compiler === undefined) return { rowChunks: [1], headGroups: [1], replay: [0] };
+function lastResortsOf(options: SearchOptions, graph: Graph, { compiler }: PlanTarget) {
+  const { rowChunks, headGroups, queryBlocks, replay } = options;
+  if (compiler === undefined) return { rowChunks: [1], headGroups: [1], queryBlocks: [1], replay: [0] };
   const heads = headCountOf(graph);
+  const blocks = queryBlockCountOf(graph);
   return {
     rowChunks: unlessFixed(rowChunks, [1, ...doubling(2, Math.min(maxRowChunks, rowCountOf(graph) / minChunkRows))]),
     headGroups: unlessFixed(headGroups, [...doubling(1, heads - 1), Math.max(1, heads)]),
+    queryBlocks: unlessFixed(queryBlocks, blocks === undefined ? [1] : [1, blocks]),
     replay: unlessFixed(replay, replayLevels),
   };
 }

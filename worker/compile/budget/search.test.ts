@@ -14,6 +14,7 @@ const space = {
   lossChunks: [1, 2, 4],
   rowChunks: [1],
   headGroups: [1],
+  queryBlocks: [1],
   replay: [0],
   microBatches: [1],
   sharding: ['Full'],

@@ -18,7 +18,7 @@ export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefi
 export type Dimension = Exclude<keyof Strategy, 'sharding'>;
 
 /** No move changes these fields. See last-resorts.ts. */
-const lastResorts: readonly Dimension[] = ['rowChunks', 'headGroups', 'replay'];
+const lastResorts: readonly Dimension[] = ['rowChunks', 'headGroups', 'queryBlocks', 'replay'];
 
 /** The search accepts a change only if peak memory falls by this fraction. Smaller savings are estimation noise. */
 export const minSaving = 0.005;

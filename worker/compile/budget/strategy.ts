@@ -12,8 +12,10 @@ export interface Strategy {
   lossChunks: number;
   /** The number of chunks of rows in which norms, projections and MLPs run. See chunks/chunk-rows.ts. */
   rowChunks: number;
-  /** The largest number of groups of heads in which attention runs. See chunks/group-heads.ts. */
+  /** The largest number of groups of heads in which attention runs. See chunks/split-attention.ts. */
   headGroups: number;
+  /** The number of blocks of queries in which the attention of packed rows runs. */
+  queryBlocks: number;
   /** The level of recomputation across segments, from 0 for none to 1 for the least memory. See segments/replays.ts. */
   replay: number;
   /** The number of forward and backward passes in a step. Their gradients are accumulated. */
@@ -29,4 +31,4 @@ export interface Strategy {
 }
 
 /** The fields of a strategy that also apply to a forward pass alone, such as validation. */
-export type Chunking = Pick<Strategy, 'lossChunks' | 'rowChunks' | 'headGroups'>;
+export type Chunking = Pick<Strategy, 'lossChunks' | 'rowChunks' | 'headGroups' | 'queryBlocks'>;

@@ -1,4 +1,4 @@
-import { type ChunkedAttrs, chunkedKernel, chunkIndexType } from '../../engine/chunked.ts';
+import { type ChunkedAttrs, chunkedKernel, chunkIndexType, chunkRunsOf } from '../../engine/chunked.ts';
 import type { Computation, TensorType } from '../../engine/computation.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
@@ -40,11 +40,7 @@ export function chunkRows(given: Computation, rows: number, chunks: number): Com
   if (chunks === 1 || rows < 2) return given;
   const computation = withTiledOperands(given, rows);
   const loops = new RowLoops(computation, rows);
-  const size = Math.ceil(rows / chunks);
-  const runs = [
-    { size, count: Math.floor(rows / size) },
-    { size: rows % size, count: 1 },
-  ].filter((run) => run.size > 0);
+  const runs = chunkRunsOf(rows, Math.ceil(rows / chunks));
 
   // Go backwards, so that a loop returns only what a later phase reads.
   const needed = new Set([...computation.results, ...computation.updates.map(({ value }) => value)]);

@@ -114,14 +114,18 @@ export function chunkingWork({ calls }: Computation, device: EngineSettings['dev
     const { values, parameters, results } = body;
     const bytesOf = (ids: readonly number[]) => ids.reduce((sum, id) => sum + tensorBytes(values[id]!), 0);
     const copiedBytes = bytesOf([...parameters.slice(0, 1 + slicedInputs), ...results]);
-    const weightBytes = size < minComputeBoundRows ? bytesOf(parameters.slice(1 + slicedInputs)) : 0;
+    const isOfAttention = /^(Attention|Chunked)/.test(body.calls[0]?.kernel ?? '');
+    const weightBytes = size < minComputeBoundRows && !isOfAttention ? bytesOf(parameters.slice(1 + slicedInputs)) : 0;
     const paddingMacs = body.calls.reduce((sum, call) => {
       const grouped = groupedMatMulOf(call, (id) => values[id]!.shape);
       if (grouped === undefined) return sum;
       const ofAllRows = blockedWork({ ...grouped, rows: count * grouped.rows }, device);
       return sum + Math.max(0, blockedWork(grouped, device).macs - ofAllRows.macs / count);
     }, 0);
+    // A block of queries also computes the half of the scores that a causal attention skips.
+    const blocks = body.calls.filter(({ inputs, attrs }) => 'firstQuery' in inputs && attrs['causal']);
     const ofChunk: KernelWork[] = [
+      ...blocks.map((call): KernelWork => ({ flops: 2 * macCount(body, call), bytes: 0, kind: 'attention' })),
       { flops: 0, bytes: 2 * copiedBytes + weightBytes, kind: 'other' },
       { flops: 2 * paddingMacs, bytes: 0, kind: 'fused' },
       ...chunkingWork(body, device),

@@ -4,7 +4,7 @@ import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable
 import { cpuSlowdown, type Partition, partition, repeatedSegmentCount, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
 import { chunkRows, rowCountOf } from '../chunks/chunk-rows.ts';
-import { groupHeads } from '../chunks/group-heads.ts';
+import { splitAttention } from '../chunks/split-attention.ts';
 import {
   chunkingWork,
   compiledCosts,
@@ -36,8 +36,9 @@ export interface OutlineOptions {
   recomputation?: number | undefined;
   /** See {@link chunkRows}. */
   rowChunks?: number | undefined;
-  /** See {@link groupHeads}. */
+  /** For these two, see {@link splitAttention}. */
   headGroups?: number | undefined;
+  queryBlocks?: number | undefined;
   /** The level of recomputation across segments. See {@link planReplays}. */
   replay?: number | undefined;
   shardedWeights?: ReadonlySet<string> | undefined;
@@ -231,9 +232,9 @@ export class Outliner {
   }
 
   #inChunks(computation: Computation): Computation {
-    const { rowChunks = 1, headGroups = 1 } = this.#options;
+    const { rowChunks = 1, headGroups = 1, queryBlocks = 1 } = this.#options;
     const rows = rowChunks === 1 ? 0 : once(this.source, 'rows', () => rowCountOf(this.source));
-    return groupHeads(chunkRows(computation, rows, rowChunks), headGroups);
+    return splitAttention(chunkRows(computation, rows, rowChunks), headGroups, queryBlocks);
   }
 
   addNode(

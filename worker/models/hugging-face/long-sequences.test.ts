@@ -21,7 +21,8 @@ const techniques = {
   'groups of heads': { headGroups: 4 },
   replays: { replay: 1, forwardSegments: 16 },
 };
-const allTechniques = { rowChunks: 3, headGroups: 4, replay: 1, forwardSegments: 16, recomputation: 7 };
+/** Only packed rows get blocks of queries. */
+const allTechniques = { rowChunks: 3, headGroups: 4, queryBlocks: 3, replay: 1, forwardSegments: 16, recomputation: 7 };
 
 const sgd = () => ({ kind: 'sgd', learningRate: 0.05 }) as const;
 
@@ -194,23 +195,29 @@ describe(`the techniques for long sequences on the ${testSettings.device} @gpu`,
   const lora = { rank: 8, dropout: 0.1, targetModules: 'all-linear' } as const;
   const packed = { sequenceLength, packed: true };
   const wide = { hidden_size: 4096, num_attention_heads: 32, num_key_value_heads: 8, head_dim: 128 };
-  const jobs: Record<string, [config: object, options: BuildOptions]> = {
+  const jobs: Record<string, [config: object, options: BuildOptions, changes?: Partial<BuildRequest>]> = {
     'QLoRA with dropout': [llama, { sequenceLength, lora, quantization: 'nf4' }],
     'packed rows in a sliding window': [
       { ...llama, model_type: 'mistral', sliding_window: 600 },
       { ...packed, maxDocuments: 8 },
     ],
+    'packed rows with offsets': [llama, { ...packed, maxDocuments: 8 }, { queryBlocks: 1 }],
     'experts and a mask of packed rows': [experts, packed],
     '393,216 tokens with the attention of Llama 8B': [
       { ...llama, ...(isGpu && wide), num_hidden_layers: 1, intermediate_size: 256 },
       { sequenceLength: isGpu ? 393_216 : 64, lora: { ...lora, dropout: 0 } },
     ],
   };
-  for (const [name, [config, options]] of Object.entries(jobs))
+  for (const [name, [config, options, changes]] of Object.entries(jobs))
     it(`keep the losses and gradients of ${name}`, async () => {
       const engine = await openTestEngine('xla', { precision: 'bfloat16', deterministic: false });
       try {
-        const actual = await trainRandom(engine, config, options, { ...allTechniques, rowChunks: 5, headGroups: 32 });
+        const actual = await trainRandom(engine, config, options, {
+          ...allTechniques,
+          rowChunks: 5,
+          headGroups: 32,
+          ...changes,
+        });
         assert.ok(
           techniquesOf(actual.training).length >= 2 && !actual.training.notes.join().includes(attentionFallback),
         );

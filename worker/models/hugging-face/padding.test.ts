@@ -67,6 +67,7 @@ describe('the micro-batches of a Hugging Face model', function () {
         lossChunks: 1,
         rowChunks: 1,
         headGroups: 1,
+        queryBlocks: 1,
         replay: 0,
         regathered: 0,
         transposedCopies: 0,

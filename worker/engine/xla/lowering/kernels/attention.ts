@@ -2,12 +2,14 @@ import { type AttentionChoice, attentionFallback, chooseAttention } from '../../
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
   add,
+  and,
   broadcast,
   compare,
   einsum,
   exp,
   log,
   max,
+  min,
   mul,
   type Precision,
   reduce,
@@ -30,7 +32,8 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { PackedDocuments } from './packed-documents.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
-type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks'>;
+/** If `firstQuery` is set, `q` and `positions` are a block of a packed sequence, which begins at that index. */
+type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks' | 'firstQuery'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
 /** The score of a masked key, used instead of -Infinity. It is a power of two, so cuDNN scales it without rounding. */
@@ -46,6 +49,18 @@ function documentBias(positions: Tensor): Tensor {
   const shape = [...positions.shape, sizeOf(positions, 1)];
   const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
+}
+
+/** cuDNN's causal mask and sliding window begin at query 0, so for a block of queries the bias applies both. */
+function withBiasOfBlock(operands: AttentionOperands, positions: Tensor, firstQuery: Tensor): AttentionOperands {
+  const { k, causal, window } = operands;
+  const shape = [...positions.shape, sizeOf(k, 1)];
+  const distance = add(distances(positions, shape), firstQuery);
+  const farthest = window === undefined ? positions : min(positions, window - 1);
+  const isNear = compare(distance, '<=', broadcast(farthest, shape, [0, 1]));
+  const isVisible = causal ? and(isNear, compare(distance, '>=', 0)) : isNear;
+  const bias = select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
+  return { ...operands, bias, causal: false, window: undefined };
 }
 
 /** Adds an attention bias. cuDNN cannot combine a bias with a sliding window, so the bias also applies the window. */
@@ -72,12 +87,14 @@ function hasVisibleKeys({ q, k, causal, window }: AttentionOperands, mask: Tenso
  * Turns the key mask into a bias. If all keys of a query are masked, cuDNN computes wrong gradients. That query is
  * therefore left unmasked, and `zeroEmptyQueries` zeroes its output and its gradient.
  */
-function applyMask({ q, k, v, mask, positions }: AttentionInputs, attrs: AttentionAttrs, choice: AttentionChoice) {
+function applyMask(inputs: AttentionInputs, attrs: AttentionAttrs, choice: AttentionChoice) {
+  const { q, k, v, mask, positions, firstQuery } = inputs;
   const { causal, scale, window, maxDocuments } = attrs;
   const unmasked: AttentionOperands = { q, k, v, causal, scale, window, bias: undefined };
   if (mask === undefined) {
     const zeroEmptyQueries = (x: Tensor) => x;
     if (positions === undefined) return { operands: unmasked, zeroEmptyQueries };
+    if (firstQuery) return { operands: withBiasOfBlock(unmasked, positions, firstQuery), zeroEmptyQueries };
     if (choice.kernel === 'cudnn' && choice.masking === 'offsets')
       return { operands: { ...unmasked, documents: new PackedDocuments(positions, maxDocuments!) }, zeroEmptyQueries };
     return { operands: withBias(unmasked, documentBias(positions)), zeroEmptyQueries };
