@@ -43,7 +43,9 @@ export default defineTraining<Parameters, Targets>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, config } = await openDecoder(parameters);
-    const { sequenceLength, maxDocuments: pairs = 1 } = (await data.plan(parameters)).shape;
+    const { shape, layouts = [] } = await data.plan(parameters);
+    const { sequenceLength, maxDocuments: pairs = 1 } = shape;
+    const kinds = layouts.slice(0, parameters.data.length).map(({ hasChats }) => (hasChats ? 'chat' : 'completion'));
     const isRewardModel = isTextClassifier(config) && labelsOfConfig(config).length === 1;
     const model = build(tf, {
       ...(await pairOptions(parameters, sequenceLength)),
@@ -51,6 +53,7 @@ export default defineTraining<Parameters, Targets>({
       labels: isRewardModel ? labelsOfConfig(config) : ['reward'],
       // A pipeline then returns the reward itself, instead of its sigmoid.
       problemType: 'regression',
+      scoredInputs: { kinds: [...new Set(kinds)] },
       ...buildOptions(parameters),
     });
     await turnOffDropout([model]);

@@ -122,10 +122,12 @@ export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { model, isDecoder } = await openScorer(parameters);
-    const { shape, task } = await data.plan(parameters);
+    const { shape, task, usualLength } = await data.plan(parameters);
     const { outputs, problemType, scale }: SavedTask = task ?? assumedTask(parameters);
     const packing = isDecoder && { packed: true, maxDocuments: shape.maxDocuments ?? 1 };
+    const hasPairs = parameters.textPairColumn ?? parameters.data.some(({ columns }) => columns?.[pairColumn]);
     return model.build(tf, {
+      scoredInputs: { kinds: [hasPairs ? 'textPair' : 'text'], maxLength: usualLength },
       ...shape,
       ...packing,
       labels: outputs,

@@ -1,5 +1,6 @@
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync, utimesSync } from 'node:fs';
 import { rename, rm } from 'node:fs/promises';
+import { hostname } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
@@ -43,17 +44,33 @@ export async function createByRename(
   }
 }
 
+/** Names the processes among which a process id is unique. Pods on the host's network share a host name. */
+const processSpace = () => `${hostname()}-${statSync('/proc/self/ns/pid', { throwIfNoEntry: false })?.ino}`;
+
+/** Whether the process that has left its mark in a lock has ended. That is known only for this machine or pod. */
+function hasEnded(lock: string): boolean {
+  try {
+    const [pid, space] = readdirSync(lock)[0]?.split('@') ?? [];
+    if (space === processSpace()) process.kill(Number(pid), 0);
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ESRCH';
+  }
+}
+
 /**
  * Creates a cache entry if it is missing. One process takes a lock and calls `create`, while other processes wait. The
  * lock is best effort, so two processes may still write at once. `create` must therefore use {@link createByRename}.
  * @param clock milliseconds since 1970
  * @param onWait called repeatedly while another process has the lock
+ * @param onAbandoned called before the lock of a process that has ended is removed
  */
 export async function createOnce(
   entry: string,
   clock: () => number,
   create: () => Promise<unknown>,
   onWait = () => {},
+  onAbandoned = () => {},
 ): Promise<void> {
   const lock = `${entry}.lock`;
   const unlock = () => rmSync(lock, { recursive: true, force: true });
@@ -62,13 +79,16 @@ export async function createOnce(
       mkdirSync(lock);
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
-      if (ageMs(lock, clock()) > staleLockMs) unlock();
+      const isAbandoned = hasEnded(lock);
+      if (isAbandoned) onAbandoned();
+      if (isAbandoned || ageMs(lock, clock()) > staleLockMs) unlock();
       onWait();
       await sleep(200);
       continue;
     }
     const renewal = setInterval(() => touch(lock, clock()), staleLockMs / 10);
     try {
+      mkdirSync(join(lock, `${process.pid}@${processSpace()}`));
       if (!existsSync(entry)) await create();
     } catch (error) {
       if (!existsSync(entry)) throw error;

@@ -23,6 +23,14 @@ export interface ScoreScale {
   deviations: number[];
 }
 
+/** What a built-in program gave a classifier to score. Its model card shows how to give it the same. */
+export interface ScoredInputs {
+  /** `text` and `textPair` are classified. `chat` and `completion` get a reward. */
+  kinds: ('text' | 'textPair' | 'chat' | 'completion')[];
+  /** The length at which a classified text is cut. */
+  maxLength?: number | undefined;
+}
+
 /** How a weight is stored in a PyTorch state dict. */
 export interface WeightMapping {
   /** The name in Hayate's checkpoints. */
@@ -201,6 +209,7 @@ export interface PretrainedInfo {
   config: Readonly<Record<string, unknown>>;
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
+  scoredInputs?: ScoredInputs | undefined;
   /** Set if the model has no head. An export then omits the backbone's name from the keys, as `AutoModel` does. */
   isBackbone?: true;
   /** The modules that a pretrained adapter's config targets. The adapter's file must have tensors for each module. */

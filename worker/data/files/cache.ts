@@ -1,5 +1,14 @@
 import { randomUUID } from 'node:crypto';
-import { accessSync, constants, createReadStream, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import {
+  accessSync,
+  constants,
+  createReadStream,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
@@ -77,10 +86,21 @@ export async function cachedFolder(
       return fill(partial);
     });
   };
-  await createOnce(entry, clock, create, () => {
-    const other = readdirSync(root).find((name) => name.startsWith(`${key}.`) && name.endsWith('.partial'));
-    if (other !== undefined) onWait(join(root, other));
-  });
+  const partials = () =>
+    readdirSync(root).flatMap((name) =>
+      name.startsWith(`${key}.`) && name.endsWith('.partial') ? join(root, name) : [],
+    );
+  const removePartials = () => partials().forEach((partial) => rmSync(partial, { recursive: true, force: true }));
+  await createOnce(
+    entry,
+    clock,
+    create,
+    () =>
+      partials()
+        .slice(0, 1)
+        .forEach((partial) => onWait(partial)),
+    removePartials,
+  );
   touch(entry, clock());
   return entry;
 }
@@ -91,5 +111,9 @@ export const failedToCache =
   (error: unknown): never => {
     if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
     const advice = `set HAYATE_TOKEN_CACHE to a writable directory with room for ${room}`;
-    throw new DataUnavailableError(`cannot store ${what}: ${error.message}; ${advice}`, { cause: error });
+    const failure = new DataUnavailableError(`cannot store ${what} in the cache: ${error.message}; ${advice}`, {
+      cause: error,
+    });
+    // `hayate validate` shows the first error of a chain that has a `syscall`.
+    throw Object.assign(failure, { syscall: error.syscall });
   };

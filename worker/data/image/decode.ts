@@ -1,4 +1,4 @@
-import type { SharpOptions } from 'sharp';
+import type { Channels, Sharp, SharpOptions } from 'sharp';
 import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
 import type { Size } from './geometry.ts';
 import { imageRs, libvips } from './libraries.ts';
@@ -37,8 +37,10 @@ const hasKnownFormat = (bytes: Uint8Array) => signatures.test(Buffer.from(bytes.
 
 /** Decodes to RGB on libuv's thread pool, applying EXIF rotation. Rejects if the file is corrupt or too large. */
 export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
-  if (!hasKnownFormat(bytes)) throw new Error('it has an unsupported image format; use JPEG, PNG, WebP or TIFF');
-  const image = libvips()(bytes, options);
+  const isBmp = bytes[0] === 0x42 && bytes[1] === 0x4d;
+  if (!isBmp && !hasKnownFormat(bytes))
+    throw new Error('it has an unsupported image format; use JPEG, PNG, WebP, TIFF or BMP');
+  const image = isBmp ? await openBmp(bytes) : libvips()(bytes, options);
   const { height, width, channels, depth } = await image.metadata();
   // Limit the size in bytes, because an interlaced file is decoded in one piece, with all channels at full bit depth.
   const smallDepthBytes: Record<string, number> = { char: 1, uchar: 1, short: 2, ushort: 2 };
@@ -49,6 +51,18 @@ export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
     );
   const { data, info } = await image.removeAlpha().raw().toBuffer({ resolveWithObject: true });
   return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
+}
+
+/** libvips cannot read BMP, so it gets the pixels from the other library. */
+async function openBmp(bytes: Uint8Array): Promise<Sharp> {
+  const header = Buffer.from(bytes.subarray(0, 26));
+  // The height is negative if the rows are stored from the top.
+  const [width, height] = [18, 22].map((offset) => Math.abs(header.readInt32LE(offset))) as [number, number];
+  if (Math.max(height, width) > maxSide || height * width > maxPixels)
+    throw new RangeError(`its size of ${height} × ${width} exceeds the pixel limit`);
+  const pixels = await new (imageRs().Transformer)(bytes).rawPixels();
+  const channels = (pixels.length / (height * width)) as Channels;
+  return libvips()(pixels, { ...options, raw: { width, height, channels } });
 }
 
 /**

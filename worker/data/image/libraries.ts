@@ -1,6 +1,6 @@
 /**
- * Loads two native image libraries on first use. @napi-rs/image decodes ordinary JPEG and PNG files on the calling
- * thread, and sharp decodes all other files. sharp alone is too slow: it stayed below 600 images/s on 16 cores.
+ * Loads two native image libraries on first use. @napi-rs/image decodes BMP and ordinary JPEG and PNG files, and sharp
+ * decodes all other files. sharp alone is too slow: it stayed below 600 images/s on 16 cores.
  */
 import { createRequire } from 'node:module';
 import type * as ImageRs from '@napi-rs/image';

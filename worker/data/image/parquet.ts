@@ -136,14 +136,13 @@ async function writeTable(
         onRead();
         const image = imageOf(row, imageColumn);
         const label = labelOf(row, labelColumn);
+        const skipRow = (problem: string) => skip(new SampleError(row.file, row.position, problem));
         if (image === undefined || label === undefined) {
-          skip(
-            new SampleError(
-              row.file,
-              row.position,
-              `column ${image === undefined ? imageColumn : labelColumn} is empty`,
-            ),
-          );
+          skipRow(`column ${image === undefined ? imageColumn : labelColumn} is empty`);
+          continue;
+        }
+        if (image.length > maxImageFileBytes) {
+          skipRow(`the image exceeds ${maxImageFileBytes >> 20} MiB`);
           continue;
         }
         appendFileSync(images, image);

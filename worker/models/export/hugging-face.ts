@@ -39,6 +39,7 @@ import {
 import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
 import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
+import { withActivation } from '../hugging-face/head-files.ts';
 import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
 import { multimodalModels, textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
@@ -98,7 +99,7 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
     const flag = given.merge ? '--merge' : '--format';
     throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit ${flag}`);
   }
-  const pretrained = model.layers.pretrained!;
+  const pretrained = { ...model.layers.pretrained!, ...withActivation(model.layers.pretrained!) };
   const baseDtype = baseDtypeOf(pretrained);
   const dtype = given.dtype ?? (given.merge ? baseDtype : undefined) ?? 'float32';
   const keepsDtypes = dtype === baseDtype;

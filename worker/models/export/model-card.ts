@@ -6,6 +6,7 @@ import { formatInteger, formatMetric } from '../../format.ts';
 import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource } from '../../program/pretrained.ts';
 import { isCausal } from '../hugging-face/config.ts';
 import { hasOwnGenerationConfig, isClassifier } from './adapter-limits.ts';
+import { scoringSection } from './scoring-snippet.ts';
 
 /*
  * Users may publish an exported model unchanged. So the model card and the training report show only base names of
@@ -100,6 +101,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     ...(isAdapter && hasTokenRows ? [tokenRowsNote] : []),
     ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
     ...(isAdapter && hasOwnGenerationConfig(pretrained) ? [stopTokensNote] : []),
+    ...(pretrained.scoredInputs ? scoringSection(pretrained.scoredInputs, isAdapter) : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),

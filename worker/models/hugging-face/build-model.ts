@@ -11,6 +11,7 @@ import {
   type ProblemType,
   pretrainedLayers,
   problemTypes,
+  type ScoredInputs,
   type ScoreScale,
   type TrainableTokens,
   type WeightMapping,
@@ -24,7 +25,7 @@ import { isWithin, type LoraConfig, LoraTargets, loraConfig, targetsParameter } 
 import { Modules } from './architectures/modules.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { describeIfFrozen, type NewEndToken } from './frozen-end-token.ts';
-import { padTokenIdOf, withFilesOfHead, withPadToken } from './head-files.ts';
+import { padTokenIdOf, withFilesOfHead, withoutChatTemplate, withPadding } from './head-files.ts';
 import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
 import { withOverrides } from './overrides.ts';
@@ -57,6 +58,8 @@ export interface BuildOptions {
    * its export. Default: none.
    */
   scoreScale?: ScoreScale | undefined;
+  /** @internal */
+  scoredInputs?: ScoredInputs;
   /**
    * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. Default: a
    * classifier if `labels` is set, and otherwise the head of the model.
@@ -89,6 +92,7 @@ const buildOptions = z.strictObject({
   maxDocuments: size.optional(),
   maxDocumentLength: size.optional(),
   scoreScale: z.strictObject({ means: z.array(z.number()), deviations: z.array(z.number().positive()) }).optional(),
+  scoredInputs: z.custom<ScoredInputs>().optional(),
   labels: z.array(z.string()).min(1).optional(),
   problemType: z.enum(problemTypes).optional(),
   head: z.literal('none').optional(),
@@ -247,13 +251,18 @@ export function buildModel(
   const hasPooler = head.kind === 'none' && !isDecoder;
   const unusedModules = hasPooler ? [...(ofArchitecture ?? []), `${prefixOf(weights[0]!.name)}pooler`] : ofArchitecture;
   const padding = isDecoder && labels !== undefined ? padTokenId : undefined;
+  const { scoredInputs } = options;
+  const ofHead = withFilesOfHead(origin.files, head, config);
+  const classifiesTexts = scoredInputs?.kinds.every((kind) => kind.startsWith('text'));
+  const files = classifiesTexts ? withoutChatTemplate(ofHead) : ofHead;
   const described = {
     ...origin,
     ...(head.kind !== 'languageModel' && { hasOwnStopTokens: false }),
     ...(head.kind === 'none' && { isBackbone: true as const }),
     weights,
     unusedModules,
-    files: exportedFiles(withFilesOfHead(origin.files, head, config), tokenizer, padding),
+    ...(scoredInputs && { scoredInputs }),
+    files: tokenizer && padding !== undefined ? withPadding(files, tokenizer.decode([padding])) : files,
     config: exportedConfig(config.json, head, options.problemType, padding),
   };
   const initial = adapter && (lora ?? mergedLora);
@@ -344,17 +353,6 @@ export function pretrainedLabels({ id2label }: Json): string[] | undefined {
 
 function keepsLabels({ settings }: ParsedConfig, labels: readonly string[]): boolean {
   return JSON.stringify(pretrainedLabels(settings) ?? labels) === JSON.stringify(labels);
-}
-
-/** @param padTokenId set for a decoder's classifier */
-function exportedFiles(
-  files: PretrainedInfo['files'],
-  tokenizer: Tokenizer | undefined,
-  padTokenId: number | undefined,
-) {
-  if (tokenizer === undefined || padTokenId === undefined) return files;
-  const padToken = tokenizer.decode([padTokenId]);
-  return padToken === tokenizer.specialTokens?.['pad_token'] ? files : withPadToken(files, padToken);
 }
 
 function exportedConfig(json: Json, { className, labels }: Head, problemType?: ProblemType, padTokenId?: number): Json {

@@ -2,7 +2,7 @@ import { gunzipSync, gzipSync } from 'node:zlib';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
 import { sourceOf } from '../../data/tokenizer/tokenizer.ts';
-import { sentenceTransformersFiles } from '../../program/pretrained.ts';
+import { type PretrainedInfo, sentenceTransformersFiles } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Json, type ParsedConfig, parseJson } from './config.ts';
 import { textConfig } from './multimodal.ts';
@@ -36,13 +36,44 @@ export function padTokenIdOf({ json, settings }: ParsedConfig, tokenizer?: Token
   return candidates.find((id): id is number => typeof id === 'number' && id >= 0);
 }
 
-/** Makes the exported tokenizer pad with `padToken`. With any other token, a batch would be scored at its padding. */
-export function withPadToken(files: PackedFiles, padToken: string): PackedFiles {
-  const names = ['tokenizer_config.json', ...('special_tokens_map.json' in files ? ['special_tokens_map.json'] : [])];
-  const read = (name: string) => (name in files ? parseJson(name, name, unpacked(files[name]!)) : {});
-  const changed = (name: string) => ({ ...read(name), pad_token: padToken });
-  const entries = names.map((name) => [name, packedFile(`${JSON.stringify(changed(name), null, 2)}\n`)]);
+/** Edits the JSON files among `names` that exist. */
+function edited(files: PackedFiles, names: readonly string[], edit: (settings: Json) => Json): PackedFiles {
+  const editedFile = (name: string) =>
+    `${JSON.stringify(edit(parseJson(name, name, unpacked(files[name]!))), null, 2)}\n`;
+  const entries = names.filter((name) => name in files).map((name) => [name, packedFile(editedFile(name))]);
   return { ...files, ...Object.fromEntries(entries) };
+}
+
+const tokenizerConfig = 'tokenizer_config.json';
+
+/**
+ * Makes a decoder's exported tokenizer pad as the job did. With another token, a batch would be scored at its padding,
+ * and padding on the left would shift learned positions.
+ */
+export function withPadding(files: PackedFiles, padToken: string): PackedFiles {
+  const all = { [tokenizerConfig]: packedFile('{}'), ...files };
+  const padded = edited(all, [tokenizerConfig, 'special_tokens_map.json'], (each) => ({
+    ...each,
+    pad_token: padToken,
+  }));
+  return edited(padded, [tokenizerConfig], (settings) => ({ ...settings, padding_side: 'right' }));
+}
+
+/** `CrossEncoder` applies any chat template that it finds, although a classifier of texts was trained without it. */
+export function withoutChatTemplate(files: PackedFiles): PackedFiles {
+  const others = Object.fromEntries(Object.entries(files).filter(([name]) => !name.includes('chat_template')));
+  const hasTemplate = tokenizerConfig in files && unpacked(files[tokenizerConfig]!).includes('"chat_template"');
+  return hasTemplate ? edited(others, [tokenizerConfig], (each) => ({ ...each, chat_template: undefined })) : others;
+}
+
+/** `CrossEncoder` applies a sigmoid to a single output, also that of a regression, unless a config names another. */
+export function withActivation({ config, files }: Pick<PretrainedInfo, 'config' | 'files'>) {
+  if (config['problem_type'] !== 'regression') return { config, files };
+  const identity = { activation_fn: 'torch.nn.modules.linear.Identity' };
+  return {
+    config: { ...config, sentence_transformers: { ...(config['sentence_transformers'] as object), ...identity } },
+    files: edited(files, ['config_sentence_transformers.json'], (settings) => ({ ...settings, ...identity })),
+  };
 }
 
 /** A list of modules of sentence-transformers, none of which has weights of its own. */
