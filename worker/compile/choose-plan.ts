@@ -103,10 +103,13 @@ async function searchAndCompile(
   // Compile a plan even if its estimated memory is a little over the budget, because the estimate may be too high. If
   // the estimate is far over the budget, reject the plan without compiling it. Compiling takes minutes, and autotuning
   // could itself run out of GPU memory.
-  const estimated = await search.choose(budgetBytes);
   const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
-  const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });
-  if (!isWorthCompiling) throw await refusal(estimated, true);
+  const isWorthCompiling = (candidate: Candidate) =>
+    canRun(candidate, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });
+  const ordinary = await search.choose(budgetBytes, false);
+  const needsLastResorts = !isWorthCompiling(ordinary);
+  const estimated = needsLastResorts ? await search.choose(budgetBytes) : ordinary;
+  if (!isWorthCompiling(estimated)) throw await refusal(estimated, true);
 
   const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
   const step = request.reservePool && target.compiler && (await planner.builder.orderStep(estimated.strategy));
@@ -118,7 +121,10 @@ async function searchAndCompile(
     const isFragmented = poolBytes !== undefined && !fitsPoolSafely(requestsOf(plan, target.bytesOf), poolBytes);
     return { plan, peakBytes: Math.max(plan.peakBytes, isFragmented ? fragmentedExcess * limitBytes : 0) };
   };
-  const { chosen, plan, peakBytes } = await fitBudget(search, budgetBytes, verify, limitBytes);
+  const fit = (mayUseLastResorts: boolean) =>
+    fitBudget({ choose: (bytes) => search.choose(bytes, mayUseLastResorts) }, budgetBytes, verify, limitBytes);
+  const first = await fit(needsLastResorts);
+  const { chosen, plan, peakBytes } = needsLastResorts || first.peakBytes <= limitBytes ? first : await fit(true);
   const verified = { ...chosen, deviceBytes: peakBytes, residentBytes: plan.plan.baseBytes };
   if (!canRun(verified, machine)) throw await refusal(verified, target.isEstimate === true);
   if (peakBytes > limitBytes) throw new ConfigurationError([describeSmallPool(peakBytes, limitBytes)], 'memoryBudget');

@@ -4,6 +4,7 @@ import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
 import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
+import { usesLastResorts } from './last-resorts.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
 import type { Strategy } from './strategy.ts';
@@ -82,6 +83,40 @@ describe('ShardingSearch', () => {
   it('names a sharding that lacks its storage only if nothing else fits', async () => {
     const chosen = await Promise.all(budgets.map((budgetBytes) => choose(budgetBytes, true)));
     assert.deepEqual(chosen, ['None', 'None', 'None', 'Full', 'Full']);
+  });
+});
+
+describe('the last resorts', () => {
+  const chunks = [1, 2, 4, 8];
+  const lastResorts = { rowChunks: chunks, headGroups: chunks, queryBlocks: [1, 8], replay: [0, 0.25, 0.5, 0.75, 1] };
+  const option = { space: { ...space, ...lastResorts, lossChunks: [1], regathered: [0] }, stateBytes: 0 };
+
+  /** The MLP and the attention have equal peaks, so neither chunks nor groups help alone. Other plans need 1,700. */
+  async function choose(budgetBytes: number) {
+    const tried: Strategy[] = [];
+    const estimate = async (strategy: Strategy) => {
+      tried.push(strategy);
+      const { recomputation, rowChunks, headGroups, queryBlocks, replay } = strategy;
+      const keptBytes = 1100 - 100 * recomputation - 400 * replay;
+      const bytes = keptBytes + 800 / Math.min(rowChunks, headGroups) + (queryBlocks > 1 ? 0 : 100);
+      return estimateOf(bytes, 100 + 10 * recomputation + rowChunks + headGroups + 30 * replay + 10 * queryBlocks);
+    };
+    const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
+    const { strategy } = await new ShardingSearch([option], costs, machine).choose(budgetBytes);
+    const { recomputation, rowChunks, headGroups, queryBlocks, replay } = strategy;
+    return { tried, chosen: [recomputation, rowChunks, headGroups, replay, queryBlocks] };
+  }
+
+  it('are not even estimated if another plan fits', async () => {
+    assert.deepEqual((await choose(1700)).tried.filter(usesLastResorts), []);
+  });
+
+  it('are taken in the order of their cost, and only as far as the budget requires', async () => {
+    assert.deepEqual((await choose(1600)).chosen, [0, 2, 2, 0, 1]);
+    assert.deepEqual((await choose(1000)).chosen, [3, 8, 8, 0, 1]);
+    assert.deepEqual((await choose(800)).chosen, [3, 8, 8, 0.5, 1]);
+    assert.deepEqual((await choose(550)).chosen, [3, 8, 8, 1, 8]);
+    assert.deepEqual((await choose(1)).chosen, [3, 8, 8, 1, 8]);
   });
 });
 
