@@ -351,10 +351,9 @@ function finish(recording: Recording, parts: Pick<Graph, 'variables' | 'feeds' |
     values: recording.values,
     nodes: recording.nodes,
     constants: [...recording.constants, ...frozen],
-    randomInputs: recording.randomInputs.map(({ value, seed, sample }) => ({
-      value,
-      distribution: distributionOf(sample, seed),
-    })),
+    randomInputs: recording.randomInputs.map((input) =>
+      'sample' in input ? { value: input.value, distribution: distributionOf(input.sample, input.seed) } : input,
+    ),
     layerCount: recording.layerCount,
     ...parts,
   });

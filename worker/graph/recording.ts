@@ -7,7 +7,16 @@ import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import { GraphError } from '../errors/graph-error.ts';
 import { immutableData } from '../layers/rotary.ts';
-import { type Constant, inputsOf, type Node, type Role, rootOf, type Value, type ValueId } from './graph.ts';
+import {
+  type Constant,
+  inputsOf,
+  type Node,
+  type RandomInput,
+  type Role,
+  rootOf,
+  type Value,
+  type ValueId,
+} from './graph.ts';
 
 type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;
 
@@ -28,12 +37,8 @@ export interface RecordedWeight extends WeightOrigin {
   initial: Float32Array;
 }
 
-/** A random tensor that the program created. Its distribution is inferred later from `sample`. */
-export interface RecordedRandomInput {
-  value: ValueId;
-  seed: number;
-  sample: Float32Array;
-}
+/** A random tensor that the program created. If it has a `sample`, its distribution is inferred from that later. */
+export type RecordedRandomInput = { value: ValueId; seed: number; sample: Float32Array } | RandomInput;
 
 /** How many values of a random tensor are kept to infer its distribution. Keeping all would take too much memory. */
 const maxSampleLength = 2 ** 14;
@@ -122,6 +127,13 @@ export class Recording implements Recorder {
 
   feed(shape: readonly number[], dtype: DType): Tensor {
     return this.tensor(this.addValue(shape, dtype, 0), shape, dtype);
+  }
+
+  /** A random input that is uniform in [0, 1). Unlike `tf.randomUniform`, this draws no numbers. */
+  uniform(shape: readonly number[]): Tensor {
+    const tensor = this.feed(shape, 'float32');
+    this.randomInputs.push({ value: this.valueOf(tensor), distribution: { kind: 'uniform', min: 0, max: 1 } });
+    return tensor;
   }
 
   private tensor(id: ValueId, shape: readonly number[], dtype: DType): Tensor {

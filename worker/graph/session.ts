@@ -4,6 +4,7 @@ import { generator } from '../engine/random.ts';
 import { type Tensor, tf, type Variable } from '../engine/tf.ts';
 import { asGraphError } from '../errors/graph-error.ts';
 import { type FusedAttention, withFusedAttention } from '../layers/dot-product-attention.ts';
+import { dropoutNoise } from '../layers/dropout.ts';
 import { type CallHandler, hookLayer, withTracer } from '../layers/layer-calls.ts';
 import type { LayerTree } from '../layers/layer-tree.ts';
 import { describeModel } from './describe-model.ts';
@@ -93,6 +94,7 @@ export function forward<T>(session: Session, body: () => T, { isPlain = false } 
   const engine = tf.engine() as unknown as TapeEngine;
   for (const { layer } of tree.nodes) hookLayer(layer);
   using _random = guardRandomness(recording, session.nextSeed);
+  using _noise = override(dropoutNoise, { uniform: (shape) => recording.uniform(shape) });
   using _writes = guardWrites(recording, new Set<Variable>(tree.weights.map(({ variable }) => asWeight(variable).val)));
   using _weights = guardNewWeights();
   // Raise the limit, so that stack traces reach past the frames of TensorFlow.js to the user's code.

@@ -1,6 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+import { withDropout } from './dropout.ts';
 
 export interface LoraOptions {
   /** PEFT's `r`. */
@@ -28,7 +29,7 @@ export function createAdapter(
   const b = createWeight('lora_b', [rank, units]);
   return (inputs, outputs, training) => {
     const rows = tf.reshape(inputs, [-1, features]);
-    const reduced = tf.matMul(training && dropout > 0 ? tf.dropout(rows, dropout) : rows, a.read());
+    const reduced = tf.matMul(training && dropout > 0 ? withDropout(rows, dropout) : rows, a.read());
     return tf.add(outputs, tf.matMul(tf.mul(reduced, alpha / rank), b.read()));
   };
 }

@@ -9,6 +9,7 @@ import { computationOf, type Engine } from '../../engine/engine.ts';
 import { generator } from '../../engine/random.ts';
 import { testSettings } from '../../engine/testing/native-setup.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
+import { captureTraining } from '../../graph/capture.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { postedOf, trainSingleRank } from '../../step/testing/train-single-rank.ts';
 import { type BuildOptions, fromConfig } from './build-model.ts';
@@ -149,6 +150,26 @@ async function trainRandom(
   const training = await buildTraining({ ...request, ...changes });
   return await stepsOf(training, initialState(training), steps);
 }
+
+describe('the trace of a long sequence', () => {
+  it("draws no numbers for LoRA's dropout, whose largest mask here would take 64 GiB", async () => {
+    const config = { model_type: 'llama', num_hidden_layers: 1, hidden_size: 32, intermediate_size: 2 ** 17 };
+    const options = { sequenceLength: 2 ** 17, lora: { rank: 1, dropout: 0.1, targetModules: ['down_proj'] } };
+    const program: TrainingProgram = {
+      model: (tf) =>
+        fromConfig({ ...config, num_attention_heads: 2, max_position_embeddings: 2 ** 17 }).build(tf, options),
+      loss: 'sparseSoftmaxCrossEntropy',
+      optimizer: sgd,
+      data: () => [],
+    };
+    const request = { program, parameters: {}, batchSize: 1, seed: 0 };
+    const { graph } = await captureTraining({ ...request, fusedAttention: true, largeWeights: 'deferred' });
+    assert.deepEqual(
+      graph.randomInputs.map(({ value, distribution }) => [graph.values[value]!.shape, distribution]),
+      [[[2 ** 17, 2 ** 17], { kind: 'uniform', min: 0, max: 1 }]],
+    );
+  });
+});
 
 describe('a long sequence on CPUs @native @slow', () => {
   it('trains in half of the memory that the other techniques need, with the same result', async () => {
