@@ -67,6 +67,9 @@ export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
 /** The pattern of a tag in angle or square brackets. */
 const tag = String.raw`(<[^<>\s]+>|\[[^[\]\s]+\])`;
 
+const user = { role: 'user', content: 'Hello' };
+const assistant = { role: 'assistant', content: sentinel };
+
 /**
  * Detects the dialect of a template.
  * @param render renders a test chat with the template, and throws if the template raises an error
@@ -85,8 +88,6 @@ export function probeDialect(
       return '';
     }
   };
-  const user = { role: 'user', content: 'Hello' };
-  const assistant = { role: 'assistant', content: sentinel };
   const parts = render([user, assistant, user, assistant]).split(sentinel);
   if (parts.length !== 3) {
     const problem = "the chat template does not write the text of each of the assistant's messages exactly once";
@@ -128,14 +129,6 @@ export function probeDialect(
   const calling = (values: unknown) => ({
     tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
   });
-  const withReasoning = reasoningForms.find((form) => isRendered(form(probeWord, 'a')));
-  const readsRawOutput = (start: string) => {
-    const text = tryRender([user, { ...assistant, content: `${start}${probeWord}\n</think>\n\na` }]);
-    const answer = text.slice(text.lastIndexOf(user.content));
-    return answer.match(/<\/?think>/g)?.length === 2 && new RegExp(String.raw`<think>\s*${probeWord}`).test(answer);
-  };
-  const promptOpensThought = tryRender([user], true).endsWith(thinkOpening);
-  const hasThinkTags = source.includes('think>');
   const opening = parts[0]!.replace(tokens.specialTokens?.['bos_token'] ?? '', '').trimStart();
   const beforeAnswer = opening
     .split(user.content)
@@ -155,14 +148,32 @@ export function probeDialect(
     endId,
     callEndId,
     stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
-    withReasoning,
-    hasThoughts: withReasoning !== undefined || hasThinkTags || source.includes('<|channel>'),
-    rawOpening: (promptOpensThought ? ['', thinkOpening] : ['']).find(readsRawOutput),
-    losesThoughts: withReasoning === undefined && source.includes('<|channel>'),
+    ...probeReasoning(isRendered, tryRender, source),
     firstMarker: new RegExp(`^${tag}`).exec(opening)?.[0],
     beforeAnswer: new RegExp(`${tag}|\\w{4}:`).test(beforeAnswer) ? beforeAnswer : undefined,
     resultTags: openingTag === undefined ? undefined : [openingTag, closingTag!],
     hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
+  };
+}
+
+/** @param isRendered whether the template writes the probe word from these fields of an answer */
+function probeReasoning(
+  isRendered: (fields: object) => boolean,
+  tryRender: (messages: readonly object[], addsGenerationPrompt?: boolean) => string,
+  source: string,
+): Pick<Dialect, 'withReasoning' | 'hasThoughts' | 'rawOpening' | 'losesThoughts'> {
+  const withReasoning = reasoningForms.find((form) => isRendered(form(probeWord, 'a')));
+  const readsRawOutput = (start: string) => {
+    const text = tryRender([user, { ...assistant, content: `${start}${probeWord}\n</think>\n\na` }]);
+    const answer = text.slice(text.lastIndexOf(user.content));
+    return answer.match(/<\/?think>/g)?.length === 2 && new RegExp(String.raw`<think>\s*${probeWord}`).test(answer);
+  };
+  const promptOpensThought = tryRender([user], true).endsWith(thinkOpening);
+  return {
+    withReasoning,
+    hasThoughts: withReasoning !== undefined || source.includes('think>') || source.includes('<|channel>'),
+    rawOpening: (promptOpensThought ? ['', thinkOpening] : ['']).find(readsRawOutput),
+    losesThoughts: withReasoning === undefined && source.includes('<|channel>'),
   };
 }
 

@@ -177,29 +177,14 @@ function reported<Plan extends PackingPlan>(corpus: Corpus, options: SampleOptio
   return planned;
 }
 
-/** Records a summary of the kept, truncated and dropped rows. Throws ProgramError if no row is left. */
-export function report(
+/** Counts the selected rows, and says whether some are too long. Throws ProgramError if there is no sample. */
+function countRows(
   corpus: Corpus,
   options: SampleOptions,
-  counts: SequenceCounts,
+  { cut, dropped, longest }: SequenceCounts,
   numSamples: number,
-  first: () => Uint32Array,
-  {
-    unlabelled = 0,
-    note,
-    warning,
-  }: { unlabelled?: number; note?: string | undefined; warning?: string | undefined } = {},
 ) {
-  const {
-    name,
-    tokenizer,
-    sequenceLength,
-    includes = () => true,
-    isHeldOut,
-    trainedRows = 0,
-    trainedPrompts = 0,
-  } = options;
-  const { kept, cut, dropped, longest, positions } = counts;
+  const { name, tokenizer, sequenceLength, includes = () => true, isHeldOut } = options;
   let numRows = 0;
   let untrained = 0;
   for (let row = 0, at = 0; row < corpus.numRows; row++) {
@@ -207,9 +192,6 @@ export function report(
     numRows += Number(includes(row));
     untrained += Number(includes(row) && corpus.rows[at] !== row);
   }
-  const rows = formatCount(numRows, 'row');
-  const isSplit = kept + cut + dropped + unlabelled > numRows - untrained;
-  const units = isSplit ? formatCount(kept + cut + dropped, 'sequence') : rows;
   const exceedsContext = hasPairs(corpus)
     ? rowLengthsOf(corpus).some((length, row) => length === neverFits && includes(row))
     : longest > (tokenizer.contextLength ?? Infinity);
@@ -220,22 +202,46 @@ export function report(
     : `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
   // A row that is left out has no split hash, and so is never held out.
   const remarked = Object.entries(isHeldOut ? {} : corpus.remarks);
-  const leftOut = remarked.filter(([remark]) => leavingOut.includes(remark));
+  const { leftOut = [], others = [] } = Object.groupBy(remarked, ([remark]) =>
+    leavingOut.includes(remark) ? 'leftOut' : 'others',
+  );
   const marks = untrained - leftOut.reduce((sum, [, number]) => sum + number, 0);
   const corrupt = corpus.skipped.length > 0 && formatCount(corpus.skipped.length, 'corrupt row');
-  if (numSamples === 0) {
-    let reason = isTooShort
-      ? `${options.neverCuts ? 'none' : 'no trainable token'} of its ${rows} fits; ${advice}`
-      : 'no row has two tokens';
-    if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
-    if (marks === 0 && untrained === numRows) {
-      const causes = leftOut.map(([remark]) => remark.replace('left out because ', ''));
-      reason = `${causes.join(' or ')} in all its rows; correct columns, or the data`;
-    }
-    if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
-    if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
-    throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
+  if (numSamples > 0) return { numRows, untrained, marks, corrupt, leftOut, others, advice: isTooShort && advice };
+
+  let reason = 'no row has two tokens';
+  if (isTooShort)
+    reason = `${options.neverCuts ? 'none' : 'no trainable token'} of its ${formatCount(numRows, 'row')} fits; ${advice}`;
+  if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
+  if (marks === 0 && untrained === numRows) {
+    const causes = leftOut.map(([remark]) => remark.replace('left out because ', ''));
+    reason = `${causes.join(' or ')} in all its rows; correct columns, or the data`;
   }
+  if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
+  if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
+  throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
+}
+
+/** Records a summary of the kept, truncated and dropped rows. Throws ProgramError if no row is left. */
+export function report(
+  corpus: Corpus,
+  options: SampleOptions,
+  counts: SequenceCounts,
+  numSamples: number,
+  first: () => Uint32Array,
+  { unlabelled = 0, note = '', warning = '' } = {},
+): void {
+  const { name, tokenizer, sequenceLength, isHeldOut, trainedRows = 0, trainedPrompts = 0 } = options;
+  const { kept, cut, dropped, positions } = counts;
+  const { numRows, untrained, marks, corrupt, leftOut, others, advice } = countRows(
+    corpus,
+    options,
+    counts,
+    numSamples,
+  );
+  const rows = formatCount(numRows, 'row');
+  const isSplit = kept + cut + dropped + unlabelled > numRows - untrained;
+  const units = isSplit ? formatCount(kept + cut + dropped, 'sequence') : rows;
   const split = isSplit ? ` in ${units}, as the chat template writes earlier turns differently` : '';
   const fates = [
     `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped + unlabelled)} dropped`,
@@ -245,7 +251,6 @@ export function report(
   ];
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const unused = isHeldOut ? [] : corpus.unused.map((each) => quoted(each.slice(0, 48)));
-  const others = remarked.filter(([remark]) => !leavingOut.includes(remark));
   const parts = [
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
     options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
@@ -261,7 +266,7 @@ export function report(
   const losses = Object.entries({ cut, dropped }).filter(([, number]) => number > 0);
   const rowsWithMessages = isHeldOut ? undefined : corpus.remarks[remarks.messagesAsText];
   const warnings = [
-    isTooShort && `${losses.map(loss).join(', and ')}; ${advice}`,
+    advice && `${losses.map(loss).join(', and ')}; ${advice}`,
     unlabelled > 0 &&
       `${loss(['dropped', unlabelled])}, because -1 means no label; if it is a class, list it in classes`,
     rowsWithMessages &&

@@ -194,58 +194,69 @@ const wordCharacter = '[\\p{L}\\p{M}\\p{Nd}\\p{Pc}]';
 const anyOf = (texts: readonly string[]) =>
   texts.map((text) => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')).join('|');
 
+/** Throws if the JSON is no tokenizer. */
+function createTokenizer(
+  library: typeof import('@huggingface/tokenizers'),
+  text: string,
+  config: TokenizerConfig | undefined,
+) {
+  const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
+  checkSizes(given);
+  const json = config === undefined ? given : configured(given, config);
+  const settings = { ...json, normalizer: withPlainSigma(json.normalizer) };
+  const created: object = new library.Tokenizer(settings, { clean_up_tokenization_spaces: false });
+  const tokenizer = created as HuggingFaceTokenizer;
+  cacheWords(tokenizer);
+  for (const step of tokenizer.normalizer?.normalizers ?? [tokenizer.normalizer])
+    if (step?.charsmap) step.normalize = characterMap(step.charsmap);
+  separateAddedTokens(tokenizer, json);
+  const vocabulary = tokenizer.get_vocab(true);
+  const { unk_token, unk_id } = json.model;
+  const special = json.added_tokens.filter((each) => each.special && each.content !== unk_token && each.id !== unk_id);
+  const unnormalized = special.filter(({ normalized }) => !normalized);
+  const markers = unnormalized.filter(
+    (each) => /^(<[^<>]+>|\[[^[\]]+\])$/.test(each.content) && !each.lstrip && !each.single_word,
+  );
+  const textsOf = (tokens: TokenizerJson['added_tokens']) => anyOf(tokens.map(({ content }) => content));
+  const byId = (tokens: TokenizerJson['added_tokens']) => new Map(tokens.map(({ id, content }) => [id, content]));
+  const words = textsOf(json.added_tokens.filter(({ single_word }) => single_word));
+  const source: TokenizerSource = {
+    text,
+    config,
+    vocabulary,
+    unknownId: tokenizer.model.unk_token_id,
+    normalize: (input) => tokenizer.normalizer?.(input) ?? input,
+    added: byId(json.added_tokens),
+    specials: byId(unnormalized),
+    specialPattern: new RegExp(textsOf(special) || '(?!)'),
+    boundary: new RegExp(`(?=${textsOf(markers) || '$'})`),
+    truncatesLeft: isOnLeft('truncation', given, config?.settings),
+    templates: templatesOf(json.post_processor, vocabulary),
+    hasTokenTypes: config !== undefined && returnsTokenTypes(config),
+    ignored: config === undefined ? [] : ignoredSettings(given, config),
+  };
+  return {
+    tokenizer,
+    source,
+    embeddedWord: words === '' ? undefined : new RegExp(`${wordCharacter}(${words})|(${words})${wordCharacter}`, 'u'),
+    specialTokens:
+      config && Object.fromEntries(Array.from(namedTokens(given, config), ([key, { content }]) => [key, content])),
+  };
+}
+
 export async function parseTokenizer(
   name: string,
   text: string,
   config: TokenizerConfig | undefined,
 ): Promise<Tokenizer> {
-  const library = await import('@huggingface/tokenizers');
-  let tokenizer: HuggingFaceTokenizer;
-  let vocabulary: Map<string, number>;
-  const added = new Map<number, string>();
-  const specials = new Map<number, string>();
-  const specialTexts: string[] = [];
-  const markers: string[] = [];
-  let specialTokens: Record<string, string> | undefined;
-  let embeddedWord: RegExp | undefined;
-  let truncatesLeft: boolean;
-  let templates: TextTemplates;
-  let ignored: IgnoredSetting[];
-  try {
-    const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
-    checkSizes(given);
-    const json = config === undefined ? given : configured(given, config);
-    truncatesLeft = isOnLeft('truncation', given, config?.settings);
-    ignored = config === undefined ? [] : ignoredSettings(given, config);
-    const created: object = new library.Tokenizer(
-      { ...json, normalizer: withPlainSigma(json.normalizer) },
-      { clean_up_tokenization_spaces: false },
-    );
-    tokenizer = created as HuggingFaceTokenizer;
-    cacheWords(tokenizer);
-    for (const step of tokenizer.normalizer?.normalizers ?? [tokenizer.normalizer])
-      if (step?.charsmap) step.normalize = characterMap(step.charsmap);
-    separateAddedTokens(tokenizer, json);
-    vocabulary = tokenizer.get_vocab(true);
-    templates = templatesOf(json.post_processor, vocabulary);
-    const { unk_token, unk_id } = json.model;
-    for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
-      added.set(id, content);
-      const isSpecial = special && content !== unk_token && id !== unk_id;
-      if (isSpecial) specialTexts.push(content);
-      if (isSpecial && !normalized) specials.set(id, content);
-      const isDelimited = /^(<[^<>]+>|\[[^[\]]+\])$/.test(content);
-      if (specials.has(id) && isDelimited && !lstrip && !single_word) markers.push(content);
+  const { tokenizer, source, embeddedWord, specialTokens } = await import('@huggingface/tokenizers').then((library) => {
+    try {
+      return createTokenizer(library, text, config);
+    } catch (cause) {
+      throw invalid(name, cause);
     }
-    const words = anyOf(json.added_tokens.flatMap(({ content, single_word }) => (single_word ? content : [])));
-    if (words !== '') embeddedWord = new RegExp(`${wordCharacter}(${words})|(${words})${wordCharacter}`, 'u');
-    if (config !== undefined)
-      specialTokens = Object.fromEntries(
-        Array.from(namedTokens(given, config), ([key, { content }]) => [key, content]),
-      );
-  } catch (cause) {
-    throw invalid(name, cause);
-  }
+  });
+  const { vocabulary } = source;
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
   const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) => {
     // Throw if a `single_word` token occurs inside a word. The JavaScript tokenizers library would match the token
@@ -256,23 +267,7 @@ export async function parseTokenizer(
     // Drop text that is not in the vocabulary, as the Python library does if the tokenizer has no unknown token.
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };
-  const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
-  const specialPattern = new RegExp(anyOf(specialTexts) || '(?!)');
-  sources.set(encode, {
-    text,
-    config,
-    vocabulary,
-    unknownId: tokenizer.model.unk_token_id,
-    normalize: (input) => tokenizer.normalizer?.(input) ?? input,
-    added,
-    specials,
-    specialPattern,
-    boundary,
-    truncatesLeft,
-    templates,
-    hasTokenTypes: config !== undefined && returnsTokenTypes(config),
-    ignored,
-  });
+  sources.set(encode, source);
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

@@ -58,7 +58,7 @@ export interface BuildOptions {
    * its export. Default: none.
    */
   scoreScale?: ScoreScale | undefined;
-  /** @internal */
+  /** What a classifier is given to score. The model card then has a snippet that gives it the same. Default: none. */
   scoredInputs?: ScoredInputs;
   /**
    * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. Default: a
