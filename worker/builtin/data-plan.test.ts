@@ -206,14 +206,14 @@ describe('the data plan', () => {
   });
 
   describe('of a checkpoint of an earlier release', () => {
-    async function resume(builtin: Builtin, rows: object[], aspects: object, classes?: string[]) {
+    async function resume(builtin: Builtin, rows: object[], aspects: object, classes?: string[], config = {}) {
       const { identity } = (
         await open(
           builtin,
           times(30, (at) => rowOf[builtin](wordOf(at), at)),
         )
       ).checkpoint;
-      const model = { topology: {}, metadata: { classes } };
+      const model = { topology: {}, metadata: { classes }, pretrained: { config } };
       const saved = { identity: { ...identity, aspects, dataPlan: undefined }, model } as unknown as Saved;
       return (await open(builtin, rows, { saved })).plan;
     }
@@ -226,6 +226,15 @@ describe('the data plan', () => {
       assert.partialDeepStrictEqual(later, { ...cutting, split: 'byGroup' });
       const whole = await resume('causal-lm', rows, { defaults: '2' });
       assert.partialDeepStrictEqual(whole, { sequenceLength: 5120, cutsRows: false });
+    });
+
+    it('keeps a class whose name has the escape of a list of JSON', async () => {
+      const rows = times(30, (at) => ({ text: wordOf(at), label: ['["caf\\u00e9", "tax"]', '["tax"]'][at % 2] }));
+      const classes = ['caf\\u00e9', 'tax'];
+      const { task } = await resume('text-classification', rows, {}, classes, {
+        problem_type: 'multi_label_classification',
+      });
+      assert.partialDeepStrictEqual(task, { reading: 'set', outputs: classes, spellings: ['café', 'tax'] });
     });
 
     it('keeps both spellings of a class if the saved model has an output for each', async () => {

@@ -85,7 +85,7 @@ const data = textData<Parameters>({
     return { task };
   },
   async samples(parameters, plan, text, split) {
-    const { outputs: classes, scale: _, ...problem } = plan.task as Task;
+    const { outputs, spellings: classes = outputs, scale: _, ...problem } = plan.task as Task;
     const written = withItemsOfLists(labelsOfSources(text.sources));
     const areClassesGiven = parameters.classes !== undefined;
     const common = {
@@ -112,7 +112,7 @@ const data = textData<Parameters>({
         const sizes = { training: text.training.map(sizesIn), validation: text.validation.map(sizesIn) };
         warnOfUnvalidatedClasses(parameters, 'row', classes, sizes);
       }
-      return { ...dataset, classes };
+      return { ...dataset, classes: outputs };
     };
   },
 });

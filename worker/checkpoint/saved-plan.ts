@@ -1,4 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { type DataPlan, dataPlanSchema, keptDecisions } from '../data/plan/data-plan.ts';
 import type { Layout } from './format.ts';
 import type { JobIdentity } from './identity.ts';
@@ -30,13 +31,17 @@ function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']):
   const [, length, ...others] = (input?.config['batch_input_shape'] ?? []) as number[];
   // Release 0.7.0 cut every long row, split by each row's own hash, and wrote no aspect `defaults`.
   const isFirstRelease = !aspects['defaults'];
+  const problemType = config['problem_type'] ?? 'single_label_classification';
+  // A list of JSON in a CSV cell kept its escapes, so the class of `café` was named `caf\u00e9`.
+  const hasEscapes = problemType === 'multi_label_classification' && outputs?.some((name) => name.includes('\\u'));
+  const spellings = hasEscapes ? outputs!.map((name) => parseOptional(`"${name}"`) ?? name) : undefined;
   return dataPlanSchema.parse({
     layouts: [],
     // Both sides of a pair had to fit into the context together.
     maxLength: config['max_position_embeddings'] ?? config['n_positions'],
     ...(others.length === 0 && { sequenceLength: length }),
     ...((isFirstRelease || aspects['longRows'] === 'cut') && { cutsRows: true }),
-    ...(outputs && { task: { problemType: config['problem_type'] ?? 'single_label_classification', outputs } }),
+    ...(outputs && { task: { problemType, outputs, spellings } }),
     split: isFirstRelease ? 'byRow' : 'byGroup',
     trainedTokenIds: [...new Set(weights.flatMap(({ tokenIds = [] }) => tokenIds))],
   });

@@ -10,6 +10,8 @@ import { isNumber, itemsOf, type Labels, maxClasses, withItemsOfLists } from './
 export interface Task extends Problem {
   /** The names of the model's outputs. */
   outputs: string[];
+  /** How the rows name each output. Default: by the output's own name. */
+  spellings?: string[] | undefined;
   /** Set for a regression whose head learns standardized scores. */
   scale?: ScoreScale | undefined;
 }
@@ -44,7 +46,12 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
   if (saved !== undefined) {
     const kept = { ...saved, reading: saved.reading ?? read(saved.problemType).reading };
     const hasClasses = kept.reading === 'class' || kept.reading === 'set';
-    if (!hasClasses || classes !== undefined || namesAll(kept.outputs, withItemsOfLists(labels).found)) return kept;
+    if (
+      !hasClasses ||
+      classes !== undefined ||
+      namesAll(kept.spellings ?? kept.outputs, withItemsOfLists(labels).found)
+    )
+      return kept;
   }
   const problem = read();
   switch (problem.reading) {

@@ -33,6 +33,7 @@ export const dataPlanSchema = z
       problemType: z.string<ProblemType>(),
       reading: z.enum(['class', 'score', 'set', 'vector']).optional(),
       outputs: z.array(z.string()),
+      spellings: z.array(z.string()).optional(),
       scale: z.object({ means: z.array(z.number()), deviations: z.array(z.number()) }).optional(),
     }),
     split: z.string<SplitRule>(),
