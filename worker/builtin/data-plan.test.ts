@@ -223,7 +223,7 @@ describe('the data plan', () => {
       const cutting = { sequenceLength: 4096, cutsRows: true };
       assert.partialDeepStrictEqual(await resume('causal-lm', rows, {}), { ...cutting, split: 'byRow' });
       const later = await resume('causal-lm', rows, { defaults: '2', longRows: 'cut' });
-      assert.partialDeepStrictEqual(later, { ...cutting, split: 'byGroup' });
+      assert.partialDeepStrictEqual(later, { ...cutting, split: 'byClass' });
       const whole = await resume('causal-lm', rows, { defaults: '2' });
       assert.partialDeepStrictEqual(whole, { sequenceLength: 5120, cutsRows: false });
     });

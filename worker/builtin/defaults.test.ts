@@ -133,6 +133,15 @@ describe('the defaults of the programs for text', function () {
       }
     });
 
+  it('read the .tsv files of a folder only if it has no other data', async () => {
+    mkdirSync(server.path('tables'));
+    server.write('tables/copy.tsv', 'text\nab\n');
+    const given = { data: server.path('tables'), validationSplit: 0 };
+    assert.deepEqual((await open(given)).training, ['ab']);
+    server.write('tables/rows.csv', 'text\ncd\n');
+    assert.deepEqual((await open(given)).training, ['cd']);
+  });
+
   describe('for evaluation data', () => {
     it('leave the files of validationData out of a folder, unless it has no others', async () => {
       write([{ text: 'ab' }], 'all/rows.jsonl');

@@ -76,7 +76,7 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
-async function decide(parameters: Parameters, { task, split = 'byGroup' }: DataPlan) {
+async function decide(parameters: Parameters, { task, split = 'byClass' }: DataPlan) {
   const known = pretrainedLabels((await openImageModel(parameters)).config) ?? [];
   const outputs = await planClasses(parameters, known, task);
   return { task: { problemType: 'single_label_classification', reading: 'class', outputs }, split } satisfies DataPlan;

@@ -68,6 +68,7 @@ const cases: Case[][] = [
     [['1', '1,5', '5'], {}, /'1,5', which may be a number; .*decimal point/],
     [['35%', '40%'], {}, /'35%', which may be a number/],
     [['35%', '40%'], { problemType: single }, `${single} class: 35% 40%`],
+    [['12,50\u00a0€', '-$3.00', '1 200', '−1.5'], {}, /which may be a number/],
     [['1.2.3', '1.2.4'], {}, `${single} class: 1.2.3 1.2.4`],
     [['none', '35%'], {}, `${single} class: 35% none`],
   ],
@@ -80,6 +81,8 @@ const cases: Case[][] = [
     [['0', '1', 'NA'], {}, /'NA' among numbers, .*set classes: \["0", "1"\] and maxSkippedSamples: 20; /],
     [[0, 1, -100], {}, /'-100' among numbers/],
     [['0', '1', 'NA'], { classes: ['0', '1'], maxSkippedSamples: 20 }, `${single} class: 0 1`],
+    [[0, 1, -100], headOf(['LABEL_0']), /'-100' among numbers/],
+    [[[0, 2], [-100]], {}, /has -100 in a list/],
     [['EU', 'NA', 'ASIA'], {}, `${single} class: ASIA EU NA`],
   ],
   [
@@ -90,6 +93,10 @@ const cases: Case[][] = [
   [
     [['[tax, law]', '[sport]'], {}, /'\[tax, law\]', which may be several labels; .*as a list/],
     [['tax', 'law', 'tax,law'], {}, /'tax,law', which may be several labels/],
+    [['tax', 'art', 'tax, law', 'law, art'], {}, /'tax, law', which may be several labels/],
+    [['[tax]', '[law]', '[tax law]'], {}, /'\[tax law\]', which may be several labels/],
+    [['(0, 18]', '(18, 65]'], {}, `${single} class: (0, 18] (18, 65]`],
+    [['Food', 'Food, Drink'], {}, `${single} class: Food Food, Drink`],
     [['[BUG]', 'Food, Drink'], {}, `${single} class: Food, Drink [BUG]`],
   ],
   [
@@ -212,6 +219,30 @@ describe('the labels of text-classification', () => {
     );
     assert.deepEqual(several.scale, { means: [0, 0], deviations: [10, 0.5] });
     await assert.rejects(taskOf([1999.5, 2000.5], {}), /cannot reach without a bias; subtract 2000 from them/);
+  });
+
+  it('get a new head unless the trained one has learned scores of their size', async () => {
+    const { head: plain } = headOf(['price'], 'regression');
+    const head = { ...plain, _hayate_score_scale: { means: [0], deviations: [300] } };
+    const hasNewHead = async (labels: number[], config: object) => (await taskOf(labels, { head: config })).hasNewHead;
+    assert.equal(await hasNewHead([100, 900], head), undefined);
+    assert.equal(await hasNewHead([100, 900], plain), true);
+    assert.equal(await hasNewHead([100_000, 900_000], head), true);
+    assert.equal(await hasNewHead([1, 5], head), true);
+    assert.equal(await hasNewHead([1, 5], plain), undefined);
+  });
+
+  it('are split like any scores if they are whole numbers for a trained regression', async () => {
+    const settings = { ...headOf(['price'], 'regression'), validationSplit: 0.2 };
+    assert.equal(
+      (
+        await taskOf(
+          times(60, (at) => 100 + 7 * at),
+          settings,
+        )
+      ).reading,
+      'score',
+    );
   });
 
   it('are refused if a source has only the score -1', async () => {

@@ -7,10 +7,12 @@ import { listFormats } from '../data/labels/label-readings.ts';
 import { type Labels, labelSizesOf, labelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
 import { targetsOf } from '../data/labels/label-targets.ts';
 import { planTask, type SavedTask, type Task } from '../data/labels/task.ts';
+import { dataScope } from '../data/scope.ts';
 import { sourceOf } from '../data/tokenizer/tokenizer.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import type { Json } from '../models/hugging-face/config.ts';
+import { scoreScaleOf } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
 import { defineTraining, type Loss, type Metrics } from '../program/define.ts';
 import { problemTypes } from '../program/pretrained.ts';
@@ -57,15 +59,19 @@ const data = textData<Parameters>({
     const { isDecoder } = await openScorer(parameters);
     return { packing: isDecoder && parameters.packing, cutLength: await modelMaxLength(parameters) };
   },
-  async decide(parameters, { sources }, kept) {
+  async task(parameters, sources, kept) {
     if (kept.layouts === undefined) for (const source of sources) refuseUnusedPair(parameters, source);
-    const {
-      model: { config },
-      isDecoder,
-    } = await openScorer(parameters);
+    const { model, isDecoder } = await openScorer(parameters);
+    const { config } = model;
     const outputs = isTextClassifier(config) ? labelsOfConfig(config) : [];
     const names = outputs.length > 0 ? (pretrainedLabels(config) ?? []) : [];
-    const head = { outputs, names, problemType: config['problem_type'], hasBias: !isDecoder };
+    const head = {
+      outputs,
+      names,
+      problemType: config['problem_type'],
+      hasBias: !isDecoder,
+      scale: scoreScaleOf(model),
+    };
     const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
     const request = {
       labelColumn: parameters.labelColumn,
@@ -78,18 +84,20 @@ const data = textData<Parameters>({
       twins: training.find(({ twins }) => twins)?.twins,
       head,
       isCut: isCut(parameters),
+      onlyEvaluates: dataScope().length?.steps === 0,
     };
     const task = planTask(request, kept.task);
     if (kept.layouts === undefined && task.reading === 'score')
       for (const source of sources) refuseHiddenScores(source);
-    return { task };
+    return task;
   },
   async samples(parameters, plan, text, split) {
-    const { outputs, spellings: classes = outputs, scale: _, ...problem } = plan.task as Task;
+    const { outputs, spellings: classes = outputs, problemType, reading } = plan.task as Task;
     const written = withItemsOfLists(labelsOfSources(text.sources));
     const areClassesGiven = parameters.classes !== undefined;
     const common = {
-      ...problem,
+      problemType,
+      reading,
       classes,
       areClassesGiven,
       written,
@@ -123,7 +131,7 @@ export default defineTraining({
   model: async (tf, parameters) => {
     const { model, isDecoder } = await openScorer(parameters);
     const { shape, task, usualLength } = await data.plan(parameters);
-    const { outputs, problemType, scale }: SavedTask = task ?? assumedTask(parameters);
+    const { outputs, problemType, scale, hasNewHead }: SavedTask = task ?? assumedTask(parameters);
     const packing = isDecoder && { packed: true, maxDocuments: shape.maxDocuments ?? 1 };
     const hasPairs = parameters.textPairColumn ?? parameters.data.some(({ columns }) => columns?.[pairColumn]);
     return model.build(tf, {
@@ -133,6 +141,7 @@ export default defineTraining({
       labels: outputs,
       problemType,
       scoreScale: scale,
+      ...(hasNewHead && { head: 'new' }),
       ...buildOptions(parameters),
     });
   },

@@ -5,6 +5,7 @@ import { hasPairs, rowLengthsOf, type SampleOptions } from '../data/corpus/sampl
 import { type CorpusOptions, openCorpus, refuseUnclearColumns } from '../data/corpus/text-dataset.ts';
 import { type DataFile, type FileRole, openFiles } from '../data/files/files.ts';
 import { textExtensions } from '../data/files/rows.ts';
+import type { Task } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
 import {
@@ -100,7 +101,9 @@ export interface OpenedText extends Record<Split, TextPart[]> {
 interface TextProgram<P> {
   corpusOptions: (parameters: P) => Promise<CorpusOptions>;
   settings: (parameters: P) => Promise<Pick<ShapeSettings, 'packing' | 'cutLength'>>;
-  /** Makes the decisions that only this program needs. */
+  /** Decides a classifier's task, on which the split depends. */
+  task?: (parameters: P, sources: readonly OpenedSource[], kept: DataPlan) => Promise<Task>;
+  /** Makes the further decisions that only this program needs. */
   decide?: (parameters: P, text: OpenedText, kept: DataPlan) => Promise<DataPlan>;
   /** Returns the function that turns each part of `split` into samples. */
   samples: (
@@ -130,14 +133,15 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
       contextLength: await contextOf(parameters),
       length: dataScope().length,
     };
-    const { split = 'byGroup' } = kept;
+    const task = await program.task?.(parameters, sources, kept);
+    const { split = task === undefined || task.reading === 'score' ? 'byGroup' : 'byClass' } = kept;
     const needed = planLength(settings, corpora, kept);
     const partsAt = (sequenceLength: number) => partsOf(parameters, sources, { ...needed, sequenceLength, split });
     const rows = digestOf(corpora.map(({ checksum, numRows }) => [checksum, numRows]));
     const shape = planShape(settings, needed, partsAt, { ...kept, hasSameRows: rows === kept.rows });
     const layouts = corpora.map(({ formats, hasChats }) => ({ formats, hasChats }));
     const own = await program.decide?.(parameters, partsAt(shape.sequenceLength), kept);
-    return { ...own, rows, layouts, ...shape, split };
+    return { ...own, rows, layouts, ...shape, split, ...(task && { task }) };
   }
 
   async function dataset(split: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {

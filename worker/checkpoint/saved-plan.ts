@@ -1,5 +1,4 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { type DataPlan, dataPlanSchema, keptDecisions } from '../data/plan/data-plan.ts';
 import type { Layout } from './format.ts';
 import type { JobIdentity } from './identity.ts';
@@ -34,7 +33,11 @@ function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']):
   const problemType = config['problem_type'] ?? 'single_label_classification';
   // A list of JSON in a CSV cell kept its escapes, so the class of `café` was named `caf\u00e9`.
   const hasEscapes = problemType === 'multi_label_classification' && outputs?.some((name) => name.includes('\\u'));
-  const spellings = hasEscapes ? outputs!.map((name) => parseOptional(`"${name}"`) ?? name) : undefined;
+  const spellings = hasEscapes
+    ? outputs!.map((name) =>
+        name.replaceAll(/\\u([\da-f]{4})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 16))),
+      )
+    : undefined;
   return dataPlanSchema.parse({
     layouts: [],
     // Both sides of a pair had to fit into the context together.
@@ -42,7 +45,7 @@ function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']):
     ...(others.length === 0 && { sequenceLength: length }),
     ...((isFirstRelease || aspects['longRows'] === 'cut') && { cutsRows: true }),
     ...(outputs && { task: { problemType, outputs, spellings } }),
-    split: isFirstRelease ? 'byRow' : 'byGroup',
+    split: isFirstRelease ? 'byRow' : 'byClass',
     trainedTokenIds: [...new Set(weights.flatMap(({ tokenIds = [] }) => tokenIds))],
   });
 }

@@ -49,6 +49,18 @@ describe('a table as a spreadsheet saves it', () => {
     assert.deepEqual(await read('text,label\na,"2,25"\n'), [{ text: 'a', label: '2,25' }]);
   });
 
+  it('is refused if a column has decimal commas, and points that may separate thousands', async () => {
+    await assert.rejects(read('text;label\na;1.250\nb;799,5\n'), /has 799,5 and 1.250, whose point may separate/);
+  });
+
+  it('takes no row for the header because one of its cells names a column', async () => {
+    assert.deepEqual(await read('question,type\nq,text\n', 'a.csv', ['text']), [{ question: 'q', type: 'text' }]);
+  });
+
+  it('leaves out a repeated header with other quotes or capitals', async () => {
+    assert.deepEqual(await read('text,label\na,b\n"Text","Label"\n'), [{ text: 'a', label: 'b' }]);
+  });
+
   it('ignores the case only if nothing matches exactly', async () => {
     assert.deepEqual(await read('Text,text,label\na,b,c\n'), [{ Text: 'a', text: 'b', label: 'c' }]);
   });

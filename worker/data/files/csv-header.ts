@@ -12,6 +12,12 @@ export interface CsvHeader {
 
 const maxHeaderLine = 10;
 
+type Candidate = Omit<CsvHeader, 'ignoresCase'> & { names: string[] };
+
+const lowerCase = (name: string) => name.toLowerCase();
+const hasAll = (names: readonly string[], needed: readonly string[], fold: (name: string) => string) =>
+  needed.every((column) => names.some((name) => fold(name) === fold(column)));
+
 /**
  * Returns the first of the first ten lines that has one set of `neededColumns`. If none has, the first line with
  * columns is the header, so that an error can list them.
@@ -24,9 +30,8 @@ export async function findHeader(
 ): Promise<CsvHeader> {
   // A table of one column has no separator, so only Excel's `sep=` or the extension tells which characters are text.
   const stated = /^"?sep=([,;\t])/.exec(Buffer.from(head.subarray(0, 6)).toString())?.[1];
-  const candidates: (Omit<CsvHeader, 'ignoresCase'> & { names: string[] })[] = [];
-  const hasColumns = (names: string[], fold: (name: string) => string) =>
-    neededColumns.some((needed) => needed.every((column) => names.some((name) => fold(name) === fold(column))));
+  const candidates: Candidate[] = [];
+  const hasColumns = (names: string[]) => neededColumns.some((needed) => hasAll(names, needed, String));
   for (const separator of stated ?? (isTsv ? '\t,;' : ',;\t')) {
     const { value: records = [] } = await csvRecords(
       [Buffer.concat([head, Buffer.from('\n')])],
@@ -35,13 +40,24 @@ export async function findHeader(
     ).next();
     for (const { text, firstLine: line } of records.slice(stated ? 1 : 0, maxHeaderLine)) {
       const names = (cellsOf(text!, [], separator) ?? []).map((cell) => Buffer.from(cell, 'latin1').toString().trim());
-      if (line === 1 && hasColumns(names, String)) return { line, separator, ignoresCase: false };
+      if (line === 1 && hasColumns(names)) return { line, separator, ignoresCase: false };
       candidates.push({ line, separator, names });
     }
   }
   candidates.sort((a, b) => a.line - b.line);
-  const exact = candidates.find(({ names }) => hasColumns(names, String));
-  const folded = candidates.find(({ names }) => hasColumns(names, (name) => name.toLowerCase()));
+  const filled = ({ names }: Candidate) => names.filter(Boolean).length;
+  // A row may have a cell such as `text`. What stands above it is then a header, and wider than a title.
+  const isBelowHeader = (row: Candidate) =>
+    candidates.some(
+      (above) =>
+        above.line < row.line && above.separator === row.separator && filled(above) >= Math.max(2, filled(row)),
+    );
+  const found = candidates.filter((each) => {
+    const matched = neededColumns.filter((needed) => hasAll(each.names, needed, lowerCase));
+    return matched.some(({ length }) => length > 1) || (matched.length > 0 && !isBelowHeader(each));
+  });
+  const exact = found.find(({ line, names }) => line === found[0]!.line && hasColumns(names));
+  const [folded] = found;
   const widest = candidates
     .filter(({ line }) => line === candidates[0]!.line)
     .toSorted((a, b) => b.names.length - a.names.length);

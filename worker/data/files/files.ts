@@ -240,7 +240,10 @@ function dataFilesAmong(all: readonly string[], directory: string, extensions: R
     const problem = `${directory} was written by save_to_disk, whose Arrow files Hayate cannot read`;
     throw new ProgramError('badData', `${problem}; write each split with to_parquet instead`);
   }
-  const isData = (name: string) => isDataFile(name, extensions);
+  // Beside other data, a `.tsv` file is usually a copy of it, or a list of its labels.
+  const isTsv = (name: string) => /\.tsv(\.gz)?$/i.test(name);
+  const hasOtherData = all.some((name) => isDataFile(name, extensions) && !isTsv(name));
+  const isData = (name: string) => isDataFile(name, extensions) && !(hasOtherData && isTsv(name));
   const ignored = all.filter((name) => !isData(name)).sort();
   if (ignored.length > 0)
     addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);

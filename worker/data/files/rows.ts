@@ -227,16 +227,15 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
   const { columns, neededColumns = [columns], numberColumns = [], ignoresOtherCells = false, skip } = options;
   await using start = await peek(stream, csvHeadBytes);
   const { line: headerLine, separator, ignoresCase } = await findHeader(start.head, isTsv, neededColumns);
-  const commaColumns = separator === ';' ? numberColumns : [];
-  let headerText: string | undefined;
+  const converters = (separator === ';' ? numberColumns : []).map((name) => decimalCommas(file, name));
+  let repeatedHeader: RegExp | undefined;
   let isIgnored: boolean[] = [];
   let header: string[] | undefined;
   let emptyRow: Record<string, string> = {};
   const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
     if (firstLine < headerLine) return undefined;
     // Files that were joined with cat repeat their header, and their byte order mark.
-    if (header !== undefined && header.length > 1 && (text === headerText || text === `\xef\xbb\xbf${headerText}`))
-      return undefined;
+    if (text !== undefined && repeatedHeader?.test(text)) return undefined;
     const position = `line ${firstLine}`;
     if (text === undefined)
       throw unskippable(file, position, `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`);
@@ -254,7 +253,8 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
         throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
       const cells = /[\x80-\xff]/.test(text) ? raw.map(decodeCell) : raw;
       if (header === undefined) {
-        headerText = text;
+        const names = raw.map((name) => `"?${RegExp.escape(name)}"?`).join(separator);
+        if (raw.length > 1) repeatedHeader = new RegExp(`^(\xef\xbb\xbf)?${names}$`, 'i');
         header = columnNames(cells, ignoresCase ? columns : []);
         emptyRow = Object.fromEntries(header.map((name) => [name, '']));
         isIgnored = header.map((name) => ignoresOtherCells && !columns.includes(name));
@@ -263,10 +263,10 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       // Copying an object is several times faster than building one key by key.
       const value = { ...emptyRow };
       for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
-      for (const name of commaColumns)
-        if (/^\s*[-+]?\d+,\d+\s*$/.test(value[name] ?? '')) value[name] = value[name]!.replace(',', '.');
+      for (const convert of converters) convert(value);
       return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
+      if (error instanceof ProgramError) throw error;
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
       // A lost opening quote splits one row into several, of which the last has the closing quote.
       const mayNotBeOneRow = raw.length !== header?.length && (lineBreaks > 0 || hasLoneQuote(text));
@@ -281,6 +281,23 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       if (row !== undefined) yield row;
     }
   }
+}
+
+/** Returns a function that replaces a column's decimal comma in a row. It throws if the column also has `1.250`. */
+function decimalCommas(file: string, column: string): (row: Record<string, string>) => void {
+  let withComma: string | undefined;
+  let withPoint: string | undefined;
+  return (row) => {
+    const cell = row[column]?.trim() ?? '';
+    if (/^[-+]?[1-9]\d{0,2}\.\d{3}$/.test(cell)) withPoint = cell;
+    if (/^[-+]?\d+,\d+(e[-+]?\d+)?$/i.test(cell)) row[column] = (withComma = cell).replace(',', '.');
+    if (withComma === undefined || withPoint === undefined) return;
+    const problem = `column ${column} of ${file} has ${withComma} and ${withPoint}, whose point may separate thousands or decimals`;
+    throw new ProgramError(
+      'badData',
+      `${problem}; save the numbers with one decimal separator, and none for thousands`,
+    );
+  };
 }
 
 /** Reads at least `bytes` ahead, if the stream has as many. `all` yields the whole stream. */

@@ -102,6 +102,7 @@ export const labelRules: readonly Rule[] = [
     when: 'a trained head has one logit, and the labels are other whole numbers',
     read: ({ head, areNumbers, hasFractions, values }) =>
       head.outputs.length === 1 &&
+      !values.includes('-100') &&
       areNumbers &&
       !hasFractions && [
         `has ${textOf(values)}, but the model has one output`,
@@ -123,9 +124,10 @@ export const labelRules: readonly Rule[] = [
       const advice = `for scores, write them with a decimal point and without a unit; ${forClasses}`;
       return (
         spelled !== undefined &&
-        values.every((label) => isNumber(label) || isSpelledNumber(label)) && [
+        values.filter((label) => isNumber(label) || isSpelledNumber(label)).length >=
+          minNumberShare * values.length && [
           `has ${textOf(spelled)}, which may be a number`,
-          spelled.includes(',') ? `${advice}; ${asLists}` : advice,
+          /[, ]/.test(spelled) ? `${advice}; ${asLists}` : advice,
         ]
       );
     },
@@ -157,14 +159,8 @@ export const labelRules: readonly Rule[] = [
   },
   {
     when: 'a label may be several, such as `[tax, law]`, or `tax,law` beside `tax` and `law`',
-    read({ values, rows, lists }) {
-      const joinsLabels = (label: string) => {
-        const parts = label.replaceAll(/[[\]()'"]/g, '').split(/[,;|]/);
-        return parts.length > 1 && parts.every((part) => rows.has(part.trim()));
-      };
-      const joined = lists
-        ? undefined
-        : values.find((label) => joinsLabels(label) || /^[[({].*,.*[\])}]$/s.test(label));
+    read({ values, lists }) {
+      const joined = lists ? undefined : findJoinedLabel(values);
       const advice = `${asLists}; for one class, set problemType: ${singleLabel}`;
       return joined !== undefined && [`has ${textOf(joined)}, which may be several labels`, advice];
     },
@@ -236,7 +232,7 @@ function readStated(facts: Facts): Problem | Refusal | false {
   if (lists) return hasScores(lists) ? flags : refuseUnclearLists(facts) || readLists(facts);
   if (facts.areNumbers && facts.areProbabilities) return oneLogit;
   if (facts.hasFractions)
-    return ['has fractions, and labels outside 0 to 1', 'scale them, or set problemType: regression'];
+    return ['has fractions, and labels outside 0 to 1', `scale them, or set problemType: regression; ${asLists}`];
   // Without this refusal, `tax,law` would be a class of its own, beside `tax`, `law` and `law,tax`.
   const joinsWords = (label: string) => label.includes(' ') && label.split(' ').every((word) => rows.has(word));
   const joined = facts.hasNames ? undefined : values.find((label) => /[,;|]/.test(label) || joinsWords(label));
@@ -248,24 +244,51 @@ function readStated(facts: Facts): Problem | Refusal | false {
 /** Up to this many whole numbers are classes, however rare they are. */
 const maxPlainClasses = 50;
 
-/** Whether a label is a number with a comma, a percent sign or a currency. */
+/** Labels are taken for numbers if this share of them is, so that a few stray values do not make them classes. */
+const minNumberShare = 0.9;
+
+/** Whether a label is a number with a comma, spaces, a percent sign, a currency or a typographic minus. */
 function isSpelledNumber(label: string): boolean {
-  const digits = label.replace(/^[$€£¥] ?| ?[%$€£¥]$/, '');
-  return (digits !== label && isNumber(digits)) || /^[-+]?\d[\d.]*,[\d.,]*\d$/.test(digits);
+  const isVersion = /^[\d.]+$/.test(label);
+  return !isNumber(label) && !isVersion && /^[-+−\p{Sc}\s]{0,3}\d[\d\s.,']*[%\p{Sc}]?$/u.test(label);
+}
+
+/** Returns a label that is written like a list, or whose parts occur in other labels, one of them alone. */
+function findJoinedLabel(labels: readonly string[]): string | undefined {
+  const isEnclosed = (label: string) => ['[]', '()', '{}'].includes(label[0]! + label.at(-1));
+  const partsOf = (label: string) =>
+    label
+      .replaceAll(/[[\]()'"]/g, '')
+      .split(isEnclosed(label) ? /[,;| ]/ : /[,;|]/)
+      .map((part) => part.trim());
+  const parts = labels.map(partsOf);
+  const alone = new Set(parts.filter(({ length }) => length === 1).flat());
+  const uses = Map.groupBy(parts.flat(), (part) => part);
+  const joins = (ofLabel: string[]) =>
+    ofLabel.length > 1 &&
+    ofLabel.some((part) => alone.has(part)) &&
+    ofLabel.every((part) => uses.get(part)!.length > 1);
+  return labels.find((label, at) => joins(parts[at]!) || (isEnclosed(label) && label.includes(',')));
 }
 
 /** How R, pandas, spreadsheets and PyTorch write a missing label. */
 const missingLabel = /^(NA|#?N\/A|NaN|<NA>|null|None|-100)$/i;
 
-function refuseMissingLabels({ values, rows, hasFractions, lists }: Facts): Refusal | false {
+function refuseMissingLabels(facts: Facts): Refusal | false {
+  const { values, rows, hasFractions, lists } = facts;
   const { missing = [], others = [] } = Object.groupBy(values, (label) =>
     missingLabel.test(label) ? 'missing' : 'others',
   );
   const areNumbered = others.length > 1 && others.every((label) => /^(-1|\d+)$/.test(label));
+  if (lists?.some((items) => items.includes('-100')) && !oftenRepeat(facts))
+    return [
+      'has -100 in a list, which may mean no label, or be a class',
+      'remove it from the lists, or to train it, set listFormat: indices',
+    ];
   if (missing.length === 0 || !areNumbered || hasFractions || lists) return false;
   const count = missing.reduce((sum, label) => sum + rows.get(label)!, 0);
   const classes = classesLine(others.toSorted((a, b) => Number(a) - Number(b)));
-  const advice = `to leave these rows out, set ${classes} and maxSkippedSamples: ${count}; to train them, set problemType: ${singleLabel}`;
+  const advice = `delete these rows, or to leave them out, set ${classes} and maxSkippedSamples: ${count}; to train them, set problemType: ${singleLabel}`;
   return [`has ${textOf(missing[0])} among numbers, which may mean no label, or be a class`, advice];
 }
 

@@ -14,6 +14,8 @@ export interface Task extends Problem {
   spellings?: string[] | undefined;
   /** Set for a regression whose head learns standardized scores. */
   scale?: ScoreScale | undefined;
+  /** Set if the base model's head has learned scores of another size. */
+  hasNewHead?: true | undefined;
 }
 
 /** The task of a checkpoint. Those of earlier releases do not say how they read their labels. */
@@ -27,7 +29,10 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
   classes: string[] | undefined;
   /** The label of each training row as a number, or NaN. Default: no label is a number. */
   scores?: readonly Float32Array[];
-  head: Head & { hasBias: boolean };
+  /** `scale` is set if an earlier job has trained the head on standardized scores. */
+  head: Head & { hasBias: boolean; scale?: ScoreScale | undefined };
+  /** Whether the job trains no step, and so must keep the head. Default: false. */
+  onlyEvaluates?: boolean;
   /** Whether `maxRows` cuts any source of the training data. */
   isCut: boolean;
 }
@@ -83,16 +88,18 @@ type Scored = [scores: number[], rows: number];
 const maxPlainScore = 10;
 
 /**
- * Returns the mean and the deviation of each output, if some scores are too large for a head to reach.
- * @throws ProgramError if a new head has no bias to reach the mean with
+ * Returns the mean and the deviation of each output, if some scores are too large for a head to reach. A trained head
+ * is kept only if it has learned scores of about the same size.
+ * @throws ProgramError if the head has no bias to reach the mean with
  */
 function scaleOf(
   { problemType }: Problem,
   rows: () => IteratorObject<Scored>,
-  { head, where }: TaskRequest,
-): Pick<Task, 'scale'> {
+  { head, where, onlyEvaluates }: TaskRequest,
+): Pick<Task, 'scale' | 'hasNewHead'> {
+  if (onlyEvaluates) return {};
   const isLarge = ([scores]: Scored) => scores.some((score) => Math.abs(score) > maxPlainScore);
-  if (problemType !== 'regression' || !rows().some(isLarge)) return {};
+  if (problemType !== 'regression' || !rows().some(isLarge)) return head.scale ? { hasNewHead: true } : {};
   const [[first]] = rows().take(1).toArray() as [Scored];
   const total = rows().reduce((sum, [, count]) => sum + count, 0);
   const meanOf = (valueOf: (scores: number[]) => number) =>
@@ -101,15 +108,20 @@ function scaleOf(
   const deviations = means.map((mean, at) => Math.sqrt(meanOf((scores) => (scores[at]! - mean) ** 2)) || 1);
   // A label that is no number is refused later, with the name of its source.
   if (!means.every(Number.isFinite)) return {};
-  if (head.hasBias) return { scale: { means, deviations } };
-  const far = means.find((mean, at) => Math.abs(mean) > maxPlainScore * deviations[at]!);
-  if (far === undefined || head.outputs.length === means.length)
-    return { scale: { means: means.map(() => 0), deviations } };
-  const problem = `${where} has scores that vary little around ${Number(far.toPrecision(4))}, which a decoder's head cannot reach without a bias`;
-  throw new ProgramError(
-    'badData',
-    `${problem}; subtract ${Number(far.toPrecision(4))} from them, and add it to the predictions`,
-  );
+  const far = means
+    .find((mean, at) => !head.hasBias && Math.abs(mean) > maxPlainScore * deviations[at]!)
+    ?.toPrecision(4);
+  if (far !== undefined) {
+    const problem = `${where} has scores that vary little around ${Number(far)}, which a decoder's head cannot reach without a bias`;
+    throw new ProgramError('badData', `${problem}; subtract ${Number(far)} from them, and add it to the predictions`);
+  }
+  const scale = { means: head.hasBias ? means : means.map(() => 0), deviations };
+  const isWithinReach = (deviation: number, at: number) => {
+    const ratio = head.scale!.deviations[at]! / deviation;
+    const distance = Math.abs(head.scale!.means[at]! - scale.means[at]!) / deviation;
+    return Math.max(ratio, 1 / ratio, distance) <= maxPlainScore;
+  };
+  return head.scale && deviations.every(isWithinReach) ? { scale } : { scale, hasNewHead: true };
 }
 
 /** Whether each label is the name of a class, or else each is the index of one. */

@@ -35,6 +35,7 @@ export const dataPlanSchema = z
       outputs: z.array(z.string()),
       spellings: z.array(z.string()).optional(),
       scale: z.object({ means: z.array(z.number()), deviations: z.array(z.number()) }).optional(),
+      hasNewHead: z.literal(true).optional(),
     }),
     split: z.string<SplitRule>(),
     /** The tokens whose rows LoRA trains too, because the base model has not learned to end an answer. */

@@ -6,9 +6,10 @@ export type Split = 'training' | 'validation';
 
 /**
  * - `byRow`: each row is held out by its own hash.
- * - `byGroup`: related rows share a split, as {@link groupedHashes} says, and each class keeps a row for training.
+ * - `byGroup`: related rows share a split, as {@link groupedHashes} says.
+ * - `byClass`: like `byGroup`, and each class keeps a row for training.
  */
-export type SplitRule = 'byRow' | 'byGroup';
+export type SplitRule = 'byRow' | 'byGroup' | 'byClass';
 
 /** The rows of `data`, divided into training and validation. Threads can share it. */
 export interface Division extends ContentSplit {
@@ -27,7 +28,7 @@ export function divide(tables: readonly LabelTable[], size: number, rule: SplitR
   const sorted = sortedHashes(hashes);
   const highest = new Map<string, number>();
   // Only a class needs a row in the training split. Lists of labels and scores may all differ.
-  const keepsClasses = rule === 'byGroup' && tables.every(({ labels }) => labels.every(isClass));
+  const keepsClasses = rule === 'byClass' && tables.every(({ labels }) => labels.every(isClass));
   for (const { labels, labelIds, splitHashes } of keepsClasses ? tables : []) {
     for (const [row, id] of labelIds.entries())
       if (splitHashes[row]! > (highest.get(labels[id]!) ?? -1)) highest.set(labels[id]!, splitHashes[row]!);

@@ -61,10 +61,11 @@ export interface BuildOptions {
   /** What a classifier is given to score. The model card then has a snippet that gives it the same. Default: none. */
   scoredInputs?: ScoredInputs;
   /**
-   * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. Default: a
-   * classifier if `labels` is set, and otherwise the head of the model.
+   * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. `new`
+   * initializes a classifier's last layer afresh. Default: a classifier if `labels` is set, and otherwise the head of the
+   * model.
    */
-  head?: 'none';
+  head?: 'none' | 'new';
   /**
    * Freezes the model, except for a classification head, and adds LoRA adapters. If the pretrained model is a PEFT
    * adapter, that adapter is trained further, and omitted settings come from its config. Default: no LoRA, and a
@@ -86,16 +87,23 @@ export interface BuildOptions {
   routerAuxLossCoef?: number | undefined;
 }
 
+/** The key of an export's config that tells a later stage the size of the scores that its head has learned. */
+export const scoreScaleKey = '_hayate_score_scale';
+export const scoreScaleSchema = z.strictObject({
+  means: z.array(z.number()),
+  deviations: z.array(z.number().positive()),
+});
+
 const buildOptions = z.strictObject({
   sequenceLength: size.optional(),
   packed: z.boolean().default(false),
   maxDocuments: size.optional(),
   maxDocumentLength: size.optional(),
-  scoreScale: z.strictObject({ means: z.array(z.number()), deviations: z.array(z.number().positive()) }).optional(),
+  scoreScale: scoreScaleSchema.optional(),
   scoredInputs: z.custom<ScoredInputs>().optional(),
   labels: z.array(z.string()).min(1).optional(),
   problemType: z.enum(problemTypes).optional(),
-  head: z.literal('none').optional(),
+  head: z.enum(['none', 'new']).optional(),
   lora: loraConfig.optional(),
   quantization: z.enum(quantizations).optional(),
   attentionDropout: probability.optional(),
@@ -223,7 +231,7 @@ export function buildModel(
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
-  const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
+  const isRelabeled = labels !== undefined && (options.head === 'new' || !keepsLabels(config, labels));
   const ofAdapter = adapter && lineageOf(config.json).quantization;
   const quantization = options.quantization ?? (lora && ofAdapter);
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
@@ -263,7 +271,10 @@ export function buildModel(
     unusedModules,
     ...(scoredInputs && { scoredInputs }),
     files: tokenizer && padding !== undefined ? withPadding(files, tokenizer.decode([padding])) : files,
-    config: exportedConfig(config.json, head, options.problemType, padding),
+    config: {
+      ...exportedConfig(config.json, head, options.problemType, padding),
+      ...(scoreScale && { [scoreScaleKey]: scoreScale }),
+    },
   };
   const initial = adapter && (lora ?? mergedLora);
   const adapterModules = initial && modulesOf(initial);

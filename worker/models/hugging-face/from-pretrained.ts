@@ -10,6 +10,7 @@ import {
   lineageOf,
   type ModelLocation,
   type PretrainedSource,
+  type ScoreScale,
   sentenceTransformersFiles,
   type TrainableTokens,
 } from '../../program/pretrained.ts';
@@ -18,7 +19,7 @@ import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import type { LoraConfig } from './architectures/lora-targets.ts';
-import { buildModel, type ModelBuilder } from './build-model.ts';
+import { buildModel, type ModelBuilder, scoreScaleKey, scoreScaleSchema } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { needsTraining } from './end-token-row.ts';
 import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
@@ -202,6 +203,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     build: builderFor(trainableTokens),
   };
   families.set(model, classesOfFamily(config));
+  scoreScales.set(model, scoreScaleSchema.safeParse(config.json[scoreScaleKey]).data);
   if (hasTokenizer && adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
     const withRows = (ids: number[]) => builderFor(trainableTokensOf(config, trainableTokens, ids));
     rowTrainers.set(model, { source, trainedIds: trainableTokens.head, withRows });
@@ -213,6 +215,11 @@ const families = new WeakMap<PretrainedModel, ReturnType<typeof classesOfFamily>
 
 /** The classes that transformers has for a model's family. They are no part of the public `PretrainedModel`. */
 export const classesOfModel = (model: PretrainedModel) => families.get(model)!;
+
+const scoreScales = new WeakMap<PretrainedModel, ScoreScale | undefined>();
+
+/** The scale of the scores that an earlier job has trained the model's head on, if it has standardized them. */
+export const scoreScaleOf = (model: PretrainedModel): ScoreScale | undefined => scoreScales.get(model);
 
 interface RowTrainer {
   source: ModelLocation;
@@ -256,7 +263,14 @@ export function withTrainedMarkers(
 }
 
 /** Settings that describe a classifier's task. With a stale `problem_type`, a pipeline would not apply softmax. */
-const taskSettings = ['problem_type', 'finetuning_task', 'task_specific_params', 'num_labels', '_num_labels'];
+const taskSettings = [
+  'problem_type',
+  'finetuning_task',
+  'task_specific_params',
+  'num_labels',
+  '_num_labels',
+  scoreScaleKey,
+];
 
 /** Removes the settings of the task that the base model was trained for, except those that the user has overridden. */
 function withoutTask(config: ParsedConfig, overrides: Json = {}): ParsedConfig {

@@ -35,7 +35,7 @@ export function labelsOfConfig({ id2label, num_labels: length = 2 }: Json): stri
 /** @throws ProgramError if the family has no such head */
 export function selectHead(
   config: ParsedConfig,
-  options: { labels?: readonly string[] | undefined; head?: 'none' | undefined },
+  options: { labels?: readonly string[] | undefined; head?: 'none' | 'new' | undefined },
 ): Head {
   const { name, settings } = config;
   const { labels } = options;
