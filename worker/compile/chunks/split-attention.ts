@@ -69,10 +69,11 @@ function byQueries(call: Call, values: readonly TensorType[], blocks: number): C
   const length = values[call.inputs['q'] as number]!.shape[1]!;
   // With a mask, cuDNN needs an even number of queries.
   const size = Math.min(length, 2 * Math.ceil(length / blocks / 2));
-  const ofBlock = ({ inputs, attrs: { maxDocuments: _, ...attrs }, ...rest }: Call): Call => ({
-    ...rest,
-    inputs: { ...inputs, firstQuery: 0 },
-    attrs,
+  // Without `maxDocuments`, cuDNN takes a mask instead of offsets.
+  const ofBlock = (whole: Call): Call => ({
+    ...whole,
+    inputs: { ...whole.inputs, firstQuery: 0 },
+    attrs: { ...whole.attrs, maxDocuments: undefined },
   });
   return inLoop(call, values, { axes: queryAxes, length, size }, (body) => ({
     ...body,
