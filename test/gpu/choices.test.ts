@@ -47,7 +47,7 @@ describe('the estimate of a long sequence', function () {
     });
 
   it('names a length in its refusal that fits, and that is close to the longest @long', async () => {
-    const job = longJobs['81,920 tokens of an 8B model on an L4'];
+    const job = longJobs['81,920 tokens of Llama 8B on an L4'];
     const planAt = (sequenceLength: number) =>
       planExample({ ...job, parameters: { ...job.parameters, sequenceLength } }).then(() => 'fits', String);
     const refusal = await planAt(262_144);

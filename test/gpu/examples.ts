@@ -15,6 +15,7 @@ import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type GpuModel, gpuModels } from '../../worker/engine/gpu-models.ts';
 import { formatBytes } from '../../worker/format.ts';
 import { allowMissingWeights } from '../../worker/models/hugging-face/from-pretrained.ts';
+import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters, withValidationSchedule } from '../../worker/program/parameters.ts';
 
@@ -67,29 +68,41 @@ export const largeJobs = {
   'gpt-oss-120b with LoRA': { example: 'gpt-oss-120b', parameters: published('gpt-oss-120b') },
 } satisfies Record<string, PublishedJob>;
 
-/** QLoRA on one GPU. Only the sizes matter, so the model is Qwen3-8B with those of a Llama. */
-const longQlora = (gpu: string, sequenceLength: number, sizes: object, packing = false): PublishedJob => ({
+const llama8b = {
+  vocab_size: 128_256,
+  hidden_size: 4096,
+  intermediate_size: 14_336,
+  num_hidden_layers: 32,
+  num_attention_heads: 32,
+  num_key_value_heads: 8,
+  head_dim: 128,
+  max_position_embeddings: 2 ** 20,
+  tie_word_embeddings: false,
+};
+
+/** QLoRA on one GPU. Only the sizes matter, so the model is a tiny Llama that is given those of Llama 8B. */
+const longQlora = (gpu: string, sequenceLength: number, packing = false): PublishedJob => ({
   example: 'chat-8b',
   gpu,
   ...exact,
   workers: { replicas: 1, processesPerWorker: 1 },
   training: { globalBatchSize: 1 },
   parameters: {
-    ...published('qwen3-8b'),
-    config: { vocab_size: 128_256, max_position_embeddings: 2 ** 20, ...sizes },
+    model: fixture('llama3'),
+    data: '/absent.jsonl',
+    config: llama8b,
     lora: { rank: 32, targetModules: 'all-linear' },
     quantization: 'nf4',
     sequenceLength,
     packing,
   },
 });
-const sizesOf8b = { num_hidden_layers: 32, intermediate_size: 14_336 };
 
 /** Jobs that fit only by the techniques for long sequences. */
 export const longJobs = {
-  '393,216 tokens of an 8B model on an H100': longQlora('h100', 393_216, sizesOf8b),
-  '81,920 tokens of an 8B model on an L4': longQlora('l4', 81_920, sizesOf8b),
-  '81,920 packed tokens of an 8B model on an L4': longQlora('l4', 81_920, sizesOf8b, true),
+  '393,216 tokens of Llama 8B on an H100': longQlora('h100', 393_216),
+  '81,920 tokens of Llama 8B on an L4': longQlora('l4', 81_920),
+  '81,920 packed tokens of Llama 8B on an L4': longQlora('l4', 81_920, true),
   '131,072 tokens of Qwen3-8B in full on 32 H100': {
     ...chat8b,
     ...exact,

@@ -53,9 +53,11 @@ describe('causal-lm, planned for a Hopper GPU', () => {
   ] as const)
     it(`keeps the offsets within the smallest budget, with ${lora ? 'recomputation' : 'micro-batches'} @long`, async () => {
       const parameters = { config: { num_hidden_layers: 3, intermediate_size: 512 }, lora };
-      const refusal = await plan(8, parameters, { batchSize: 64, budgetBytes: 1 }).then(() => 'not refused', String);
+      // Blocks of queries would replace the offsets by a mask.
+      const job = { batchSize: 64, queryBlocks: 1 };
+      const refusal = await plan(8, parameters, { ...job, budgetBytes: 1 }).then(() => 'not refused', String);
       const budgetBytes = parseQuantity(/the smallest feasible budget is an estimated (\w+)/.exec(refusal)?.[1]);
-      const { notes, calls } = await plan(8, parameters, { batchSize: 64, budgetBytes });
+      const { notes, calls } = await plan(8, parameters, { ...job, budgetBytes });
       assert.match(notes, choice);
       assert.deepEqual(new Set(calls), new Set(['Softmax 4', 'SoftmaxBackward 4']));
     }).timeout(300_000);

@@ -114,7 +114,7 @@ function lastResortsOf(options: SearchOptions, graph: Graph, { compiler }: PlanT
   return {
     rowChunks: unlessFixed(rowChunks, [1, ...doubling(2, Math.min(maxRowChunks, rowCountOf(graph) / minChunkRows))]),
     headGroups: unlessFixed(headGroups, [...doubling(1, heads - 1), Math.max(1, heads)]),
-    queryBlocks: unlessFixed(queryBlocks, blocks === undefined ? [1] : [1, blocks]),
+    queryBlocks: unlessFixed(queryBlocks, blocks === undefined ? [1] : [1, blocks, 4 * blocks]),
     replay: unlessFixed(replay, replayLevels),
   };
 }

@@ -15,7 +15,7 @@ const outputNames: Readonly<Record<string, readonly string[]>> = {
   AttentionGrad: ['q', 'k', 'v', 'sinks'],
 };
 
-/** A GPU needs about this many queries in a block to stay busy. */
+/** A GPU needs about this many queries in a block to stay busy. The search tries smaller blocks last. */
 const usualBlockQueries = 4096;
 const minQueryBlocks = 8;
 /** cuDNN has crashed on a mask with more than 2³¹ elements (openxla/xla#36454). */
