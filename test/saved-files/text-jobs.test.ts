@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, cpSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -7,42 +7,40 @@ import { fixtures, hayate } from './saved-jobs.ts';
 
 /*
  * Release 0.8.0 ran the jobs in text-jobs/ on WebAssembly, with fixtures/jobs/base. Each has its checkpoint of step 3,
- * and the model that it exported after step 6. `stage` starts from `chats`, and both also have their result. Never edit
- * these files.
+ * and the model that it exported after step 6. `stage` starts from `chats`, and both also have their result. Commit
+ * 5fc7cf66 ran two of them into data-plan/, where `prices` has a scaled head. Never edit these files.
  */
-const saved = path.join(import.meta.dirname, 'text-jobs');
 const root = path.resolve(import.meta.dirname, '../..');
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
 
-describe('A text job that 0.8.0 has saved in its middle', () => {
+describe('A text job that was saved in its middle', () => {
   let work: string;
   const volume = (...parts: string[]) => path.join(work, '.hayate/volume/checkpoints', ...parts);
-  const jobs = globSync(path.join(saved, 'checkpoints/*/job.json')).map(readJson);
   const weightsOf = (models: string, name: string) =>
     readSafetensors(globSync(path.join(models, 'default', name, '*.safetensors'))[0]!);
   beforeEach(() => {
     work = mkdtempSync(path.join(tmpdir(), 'hayate-text-jobs-'));
-    cpSync(saved, work, { recursive: true });
+    cpSync(path.join(import.meta.dirname, 'text-jobs'), work, { recursive: true });
     cpSync(path.join(fixtures, 'jobs/base'), path.join(work, 'base'), { recursive: true });
-    cpSync(path.join(saved, 'checkpoints'), volume(), { recursive: true });
-    for (const file of globSync(volume('*/1/step-6.safetensors'))) rmSync(file);
-    for (const { name, uid } of jobs) {
-      const manifest = path.join(work, `${name}.yaml`);
-      writeFileSync(manifest, `${readFileSync(manifest, 'utf8')}    resumeFrom: ${uid}\n`);
-    }
   });
   afterEach(() => rmSync(work, { recursive: true, force: true }));
 
-  for (const names of [
-    ['stage', 'labels', 'prices'],
-    ['chats', 'dpo', 'rewards'],
+  for (const [folder, ...names] of [
+    ['text-jobs', 'stage', 'labels', 'prices'],
+    ['text-jobs', 'chats', 'dpo', 'rewards'],
+    ['data-plan', 'chats', 'prices'],
   ])
-    it(`resumes, and ends with the weights of the uninterrupted job: ${names.join(', ')}`, async () => {
+    it(`resumes from ${folder}, and ends with the weights of the uninterrupted job: ${names.join(', ')}`, async () => {
+      const saved = path.join(import.meta.dirname, folder!, 'checkpoints');
+      const jobs = globSync(path.join(saved, '*/job.json')).map(readJson);
+      cpSync(saved, volume(), { recursive: true });
+      for (const file of globSync(volume('*/1/step-6.safetensors'))) rmSync(file);
+      for (const { name, uid } of jobs) appendFileSync(path.join(work, `${name}.yaml`), `    resumeFrom: ${uid}\n`);
       for (const name of names) rmSync(volume('models/default', name), { recursive: true });
       const output = await hayate(root, work, 'run', ...names.map((name) => `${name}.yaml`));
       assert.doesNotMatch(output, /data has changed from|the (training|validation) data has changed|layers' options/);
       for (const name of names) {
-        const expected = await weightsOf(path.join(saved, 'checkpoints/models'), name);
+        const expected = await weightsOf(path.join(saved, 'models'), name);
         const actual = await weightsOf(volume('models'), name);
         assert.deepEqual(Object.keys(actual), Object.keys(expected));
         for (const [key, { data }] of Object.entries(actual))
@@ -51,7 +49,7 @@ describe('A text job that 0.8.0 has saved in its middle', () => {
       const results = globSync(volume('*/1/result.json')).filter((file) => !jobs.some(({ uid }) => file.includes(uid)));
       assert.deepEqual(
         results.map((file) => readJson(file).final.trained.steps),
-        [3, 3, 3],
+        names.map(() => 3),
       );
     });
 });

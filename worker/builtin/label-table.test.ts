@@ -14,7 +14,11 @@ const multi = 'multi_label_classification';
 const times = <T>(length: number, of: (at: number) => T) => Array.from({ length }, (_, at) => of(at));
 const wordOf = (number: number) => String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'[Number(digit)]!);
 const headOf = (names: string[], problemType?: string) => ({
-  head: { architectures: ['LlamaForSequenceClassification'], id2label: { ...names }, problem_type: problemType },
+  head: {
+    architectures: ['LlamaForSequenceClassification'],
+    id2label: Object.fromEntries(names.entries()),
+    problem_type: problemType,
+  },
 });
 
 /** The labels of the rows, the job's settings, and the reading with its outputs or else the refusal. */

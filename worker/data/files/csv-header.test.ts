@@ -18,7 +18,9 @@ async function read(content: string, name = 'a.csv', columns = ['text', 'label']
 
 describe('a table as a spreadsheet saves it', () => {
   it('has the same rows with any separator, title, case of the header, and repeated header', async () => {
-    const text = fc.string({ unit: fc.constantFrom(...'a é,;\t"\n'), minLength: 1 }).map((each) => `x${each}`);
+    const text = fc
+      .string({ unit: fc.constantFrom('a', ' ', 'é', ',', ';', '\t', '"', '\n'), minLength: 1 })
+      .map((each) => `x${each}`);
     const rows = fc.array(fc.record({ text, label: fc.constantFrom('ham', 'spam') }, { noNullPrototype: true }), {
       minLength: 1,
       maxLength: 5,
@@ -26,7 +28,7 @@ describe('a table as a spreadsheet saves it', () => {
     const titles = fc.constantFrom('', 'Tickets of March\r\n', 'Tickets, March;\r\n\r\n', 'label\r\n', 'sep=S\r\n');
     const property = fc.asyncProperty(
       rows,
-      fc.constantFrom(...',;\t'),
+      fc.constantFrom(',', ';', '\t'),
       titles,
       fc.boolean(),
       fc.boolean(),

@@ -39,7 +39,7 @@ export async function findHeader(
       separator,
     ).next();
     for (const { text, firstLine: line } of records.slice(stated ? 1 : 0, maxHeaderLine)) {
-      const names = (cellsOf(text!, [], separator) ?? []).map((cell) => Buffer.from(cell, 'latin1').toString().trim());
+      const names = (cellsOf(text, [], separator) ?? []).map((cell) => Buffer.from(cell, 'latin1').toString().trim());
       if (line === 1 && hasColumns(names)) return { line, separator, ignoresCase: false };
       candidates.push({ line, separator, names });
     }
