@@ -4,7 +4,7 @@ import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { runKernel } from '../../worker/engine/tfjs/kernels/table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
 import { loadWasmModule, WasmDevice } from '../../worker/engine/tfjs/wasm.ts';
-import { buildModel } from '../../worker/graph/model.ts';
+import { buildLayers } from '../../worker/graph/model.ts';
 import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
 import { stockOptimizer } from '../../worker/graph/testing/stock-optimizer.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
@@ -22,10 +22,10 @@ export interface StockRun {
  * the engine does. The first step is excluded because it creates the optimizer state.
  */
 export async function runStock({ program, parameters, batchSize, seed, steps }: StockRun) {
-  // Select the CPU backend for `buildModel`. TensorFlow.js would otherwise start a second WASM backend of its own.
+  // Select the CPU backend for `buildLayers`. TensorFlow.js would otherwise start a second WASM backend of its own.
   await captureBackend();
   const { backend, backendName } = await openBackend();
-  const model = await buildModel({ program, parameters, batchSize, seed });
+  const { model } = await buildLayers({ program, parameters, batchSize, seed });
   const minimizer = stockOptimizer(program.optimizer(parameters));
   const variables = model.trainableWeights.map((weight) => (weight as unknown as { val: Variable }).val);
   const batches = openBatches(program, {

@@ -3,7 +3,7 @@ import { override } from '../../worker/engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { regularized } from '../../worker/graph/loss/penalties.ts';
-import { buildModel } from '../../worker/graph/model.ts';
+import { buildLayers } from '../../worker/graph/model.ts';
 import { sampleInto } from '../../worker/graph/random-input.ts';
 import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
 import { layerTree } from '../../worker/layers/layer-tree.ts';
@@ -44,7 +44,7 @@ export async function trainReference(
   byDifferences: boolean,
 ): Promise<Outcome> {
   const { batchSize, seed } = testCase;
-  const model = await buildModel({ program: programOf(testCase), parameters: {}, batchSize, seed });
+  const { model } = await buildLayers({ program: programOf(testCase), parameters: {}, batchSize, seed });
   const reference = { testCase, model, ...modelWeights(model), randomInputs };
   try {
     const gradientsAt = (step: number) =>

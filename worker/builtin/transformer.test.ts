@@ -6,7 +6,7 @@ import vit from '../../test/bench/programs/vit.ts';
 import { buildTraining } from '../compile/build.ts';
 import { captureBackend } from '../engine/capture/capture-backend.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { buildModel } from '../graph/model.ts';
+import { buildLayers } from '../graph/model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
@@ -35,7 +35,7 @@ for (const { name, program, count, sizes } of [
 
     it(`has ${count} parameters`, async () => {
       await captureBackend();
-      const model = await buildModel({
+      const { model } = await buildLayers({
         program,
         parameters: parseParameters(program, {}),
         batchSize: 1,

@@ -3,13 +3,13 @@ import { DataError } from '../errors/data-error.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import type { Example } from '../graph/example.ts';
+import { Caller } from '../io/thread-calls.ts';
 import type { FeedSpec } from './batch.ts';
-import type { DataFingerprint } from './fingerprint.ts';
-import type { FromData, OpenRequest, ToData } from './messages.ts';
+import type { FromData, OpenRequest, Question, ToData } from './messages.ts';
+import type { ProgramData } from './program-data.ts';
 import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
-import type { OverlapReport } from './validation-overlap.ts';
 
 export interface DataTimeouts {
   /** Timeout for the first batch. */
@@ -32,9 +32,7 @@ export class DataThread implements DataSource {
   readonly #rank: number;
   readonly #timeouts: DataTimeouts;
   readonly #opened = Promise.withResolvers<this>();
-  readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
-  readonly #firstBatches = Promise.withResolvers<string[]>();
-  readonly #overlap = Promise.withResolvers<OverlapReport | undefined>();
+  readonly #questions = new Caller<Question, unknown>((call) => this.#thread.postMessage(call));
   readonly #queues = new Set<BatchQueue>();
   /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
@@ -63,26 +61,10 @@ export class DataThread implements DataSource {
     return thread.#withTimeout(thread.#opened.promise, timeouts.openMs, 'its first batch');
   }
 
-  fingerprint(): Promise<DataFingerprint> {
-    this.#thread.postMessage('fingerprint');
-    return this.#answer(this.#fingerprint.promise, 'its first training and validation samples');
-  }
-
-  /** See `ProgramData.digestFirstBatches`. */
-  digestFirstBatches(): Promise<string[]> {
-    this.#thread.postMessage('firstBatches');
-    return this.#answer(this.#firstBatches.promise, 'its first batches');
-  }
-
-  /** See `ProgramData.overlap`. Call it after {@link fingerprint} has resolved. */
-  overlap(specs: readonly FeedSpec[]): Promise<OverlapReport | undefined> {
-    this.#thread.postMessage({ kind: 'overlap', specs });
-    return this.#answer(this.#overlap.promise, 'its first training and validation samples');
-  }
-
-  #answer<T>(answer: Promise<T>, what: string): Promise<T> {
-    const failed = this.#failed.promise.then((error) => Promise.reject(error));
-    return this.#withTimeout(Promise.race([answer, failed]), this.#timeouts.openMs, what);
+  /** Calls a method of {@link ProgramData} on the data thread. Ask for `overlap` after `fingerprint` has resolved. */
+  ask<Name extends Question[0]>(name: Name, ...[specs]: Parameters<ProgramData[Name]>): ReturnType<ProgramData[Name]> {
+    const what = name === 'digestFirstBatches' ? 'its first batches' : 'its first training and validation samples';
+    return this.#withTimeout(this.#questions.call([name, specs]), this.#timeouts.openMs, what) as never;
   }
 
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
@@ -154,13 +136,8 @@ export class DataThread implements DataSource {
   #onMessage(message: FromData): void {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
     if (message.kind === 'progress') return this.#onProgress(message.progress);
-    if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
-    if (message.kind === 'firstBatches') return this.#firstBatches.resolve(message.digests);
-    if (message.kind === 'overlap') return this.#overlap.resolve(message.report);
-    if (message.kind === 'failed') {
-      this.#report(new DataError(message.failure));
-      return;
-    }
+    if (message.kind === 'answer') return this.#questions.receive(message);
+    if (message.kind === 'failed') return this.#report(new DataError(message.failure));
     this.example = message.example;
     this.samples = message.samples;
     this.isSharded = message.isSharded;
@@ -170,6 +147,7 @@ export class DataThread implements DataSource {
   #report(error: Error): void {
     this.#failed.resolve(error);
     this.#opened.reject(error);
+    this.#questions.fail(error);
   }
 
   /** Terminates the thread, which fails all pending reads. */

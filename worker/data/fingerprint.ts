@@ -1,4 +1,4 @@
-import type { Batch, Dataset, IndexedDataset, IterableDataset, TfDataset } from '../program/define.ts';
+import type { Batch, Dataset, IndexedDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import type { ContentSplit } from './content-split.ts';
@@ -83,14 +83,8 @@ export async function probe(
 
 async function read(dataset: Dataset): Promise<SampleDigests> {
   if (isMapStyle(dataset)) return digestBatches(await readSamples(dataset as IndexedDataset));
-  return digestBatches([await firstBatchOf(dataset)]);
-}
-
-async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch | undefined> {
-  const batches = batchesOf('data', dataset);
-  const { value } = await batches.next();
-  await batches.return();
-  return value ?? undefined;
+  for await (const first of batchesOf('data', dataset)) return digestBatches([first]);
+  return digestBatches([undefined]);
 }
 
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {

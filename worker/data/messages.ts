@@ -1,14 +1,13 @@
 import type { ComputeFailure } from '../errors/termination.ts';
 import type { Example } from '../graph/example.ts';
+import type { Call } from '../io/thread-calls.ts';
 import type { DataContext } from '../program/define.ts';
 import type { ProgramSource } from '../program/load.ts';
 import type { FeedSpec } from './batch.ts';
 import type { Length } from './epochs.ts';
-import type { DataFingerprint } from './fingerprint.ts';
 import type { BatchQueue } from './queue.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, StepRange } from './source.ts';
-import type { OverlapReport } from './validation-overlap.ts';
 
 /** The `workerData` of the data thread. */
 export interface OpenRequest {
@@ -25,12 +24,13 @@ export type ToData =
   | { kind: 'training'; specs: readonly FeedSpec[]; shard: DataShard & StepRange; queue: BatchQueue }
   | { kind: 'validationData'; specs: readonly FeedSpec[]; shard: DataShard; queue: BatchQueue };
 
+/** Compute thread → data thread: call a method of `ProgramData`. The response is `answer`. */
+export type Question = [name: 'fingerprint' | 'digestFirstBatches' | 'overlap', specs: readonly FeedSpec[] | undefined];
+
 /** Data thread → compute thread. On an error, the data thread first sends `failed`, then marks the queue as failed. */
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
-  | { kind: 'fingerprint'; fingerprint: DataFingerprint }
-  | { kind: 'firstBatches'; digests: string[] }
-  | { kind: 'overlap'; report: OverlapReport | undefined }
+  | ({ kind: 'answer' } & Call<unknown>)
   | { kind: 'progress'; progress: DataProgress }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

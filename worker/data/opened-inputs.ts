@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { basename } from 'node:path';
 import { crc32 } from 'node:zlib';
 
@@ -43,10 +43,7 @@ export function takeInputs(kind: Kind): string {
 
 /** A short digest of a JSON value. It detects accidental changes, but is too short to be secure. */
 export function digestOf(value: unknown): string {
-  return createHash('sha256')
-    .update(JSON.stringify([value]))
-    .digest('hex')
-    .slice(0, 12);
+  return hash('sha256', JSON.stringify([value])).slice(0, 12);
 }
 
 /** The last part of a path or URL. A URL's query is dropped, because it may hold a signature that expires. */

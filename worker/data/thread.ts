@@ -2,13 +2,13 @@ import { availableParallelism } from 'node:os';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { ProgramError } from '../errors/program-error.ts';
 import type { Example } from '../graph/example.ts';
+import type { Call } from '../io/thread-calls.ts';
 import { writeOutputDirectly } from '../io/thread-output.ts';
 import { failureOf } from '../program/classify.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import type { FeedSpec } from './batch.ts';
 import { loaderLimits } from './loader/sizing.ts';
-import type { FromData, OpenRequest, ToData } from './messages.ts';
+import type { FromData, OpenRequest, Question, ToData } from './messages.ts';
 import { startRegistering, stopRegistering } from './opened-inputs.ts';
 import { ProgramData } from './program-data.ts';
 import { writeBatches } from './queue.ts';
@@ -38,14 +38,12 @@ async function serveData(): Promise<void> {
   );
   const { example, samples, isSharded } = data;
   post({ kind: 'opened', example: example && withoutInput(example), samples, isSharded });
-  port.on('message', (order: ToData | 'fingerprint' | 'firstBatches' | { kind: 'overlap'; specs: FeedSpec[] }) => {
-    if (order === 'firstBatches')
-      return void data.digestFirstBatches().then((digests) => post({ kind: 'firstBatches', digests }), failed);
-    if (order === 'fingerprint')
-      return void data.fingerprint().then((fingerprint) => post({ kind: 'fingerprint', fingerprint }), failed);
+  port.on('message', (order: ToData | Call<Question>) => {
+    if ('id' in order) {
+      const [name, specs = []] = order.body;
+      return void data[name](specs).then((body) => post({ kind: 'answer', id: order.id, body }), failed);
+    }
     stopRegistering();
-    if (order.kind === 'overlap')
-      return void data.overlap(order.specs).then((report) => post({ kind: 'overlap', report }), failed);
     const { kind, specs, shard, queue } = order;
     const batches = kind === 'training' ? data.training(specs, shard) : data.validationData(specs, shard);
     void writeBatches(queue, batches, failed);

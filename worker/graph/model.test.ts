@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { captureBackend } from '../engine/capture/capture-backend.ts';
 import { tf as tfjs } from '../engine/tf.ts';
 import type { TrainingProgram } from '../program/define.ts';
-import { buildModel } from './model.ts';
+import { buildLayers } from './model.ts';
 
-describe('buildModel', () => {
+describe('buildLayers', () => {
   before(() => captureBackend());
 
   const build = (model: TrainingProgram['model']) => {
@@ -14,7 +14,7 @@ describe('buildModel', () => {
       optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
       data: () => [],
     };
-    return buildModel({ program, parameters: {}, batchSize: 4, seed: 1 });
+    return buildLayers({ program, parameters: {}, batchSize: 4, seed: 1 }).then(({ model }) => model);
   };
 
   it('rejects a layer whose window is larger than its input', async () => {

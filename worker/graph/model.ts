@@ -41,14 +41,9 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
 }
 
 /**
- * Builds the program's model. If a layer has no seed, its seed is derived from `seed`. Throws {@link GraphError} if the
- * model cannot be trained.
+ * Builds the program's model, and returns the tree of its layers. If a layer has no seed, its seed is derived from
+ * `seed`. Throws {@link GraphError} if the model cannot be trained.
  */
-export async function buildModel<P>(request: CaptureRequest<P>): Promise<LayersModel> {
-  return (await buildLayers(request)).model;
-}
-
-/** Like {@link buildModel}, but returns the tree of the model's layers. */
 export async function buildLayers<P>({
   program,
   parameters,

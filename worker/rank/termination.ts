@@ -167,17 +167,9 @@ export function terminationText(
       ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, data: undefined, warnings }
       : last;
   const { class: cause, reason, step, blamedRank, startupPlan } = termination;
+  const details = { blamedRank, startupPlan, report };
   const text = (message: string) =>
-    JSON.stringify({
-      class: cause,
-      reason,
-      rank,
-      ...(step === undefined ? {} : { step }),
-      message,
-      ...(blamedRank === undefined ? {} : { blamedRank }),
-      ...(startupPlan === undefined ? {} : { startupPlan }),
-      ...(report === undefined ? {} : { report }),
-    } satisfies TerminationMessage);
+    JSON.stringify({ class: cause, reason, rank, step, message, ...details } satisfies TerminationMessage);
   let message = termination.message;
   while (Buffer.byteLength(text(message)) > maxTerminationBytes) {
     message = `${message.slice(0, Math.floor(message.length * 0.8))}…`;

@@ -1,6 +1,6 @@
 import '../../../worker/engine/testing/reference-engine.ts';
 import { tf } from '../../../worker/engine/tf.ts';
-import { buildModel } from '../../../worker/graph/model.ts';
+import { buildLayers } from '../../../worker/graph/model.ts';
 import { stockLossOf } from '../../../worker/graph/testing/stock-loss.ts';
 import type { Batch, BatchData, TrainingProgram } from '../../../worker/program/define.ts';
 import { inDoublePrecision } from '../double-precision.ts';
@@ -15,7 +15,7 @@ export async function referenceLosses(
   seed: number,
 ): Promise<readonly number[]> {
   await tf.setBackend('cpu');
-  const model = await buildModel({ program, parameters: {}, batchSize, seed });
+  const { model } = await buildLayers({ program, parameters: {}, batchSize, seed });
   const context = { tf, parameters: {}, rank: 0, worldSize: 1, batchSize, seed, startStep: 0, startSample: 0 };
   return inDoublePrecision(() => {
     const batches = (program.data(context as never) as Iterable<Batch>)[Symbol.iterator]();

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { appendFileSync, existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { version } from '@hayate/crds/version.ts';
@@ -56,9 +56,7 @@ async function openEntry(request: CacheRequest): Promise<string> {
   const progress = throttledProgress();
   const onRead = () => progress('reading');
   const digestOf = (versions: readonly string[]) =>
-    createHash('sha256')
-      .update(JSON.stringify([version, ...ruleVersions, manifestName, setup, options, versions]))
-      .digest('hex');
+    hash('sha256', JSON.stringify([version, ...ruleVersions, manifestName, setup, options, versions]));
   const localFiles = files.filter(({ name }) => !isRemote(name));
   const versions = new Map(await mapFiles(files, async (file) => [file, await versionOf(file, onRead)] as const));
   const key = digestOf([...versions.values()]);

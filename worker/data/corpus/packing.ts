@@ -64,19 +64,16 @@ const shared = (length: number, bytes: number) => new SharedArrayBuffer(length *
 export function planPacking(rows: SequenceIndex, request: PackingRequest): PackingPlan {
   const { sequenceLength, maxDocuments = Infinity } = request;
   const { counts, starts, lengths } = piecesOf(rows, request);
-  const count = lengths.length;
-  const sampleOf = maxDocuments === 1 ? lengths.map((_, at) => at) : fillBins(lengths, sequenceLength, maxDocuments);
-  const numSamples = binCount(sampleOf);
+  const { order, sampleEnds } = packRows(lengths, sequenceLength, maxDocuments);
   const plan = {
     ...counts,
-    starts: new Float64Array(shared(count, 8)),
-    lengths: new Uint32Array(shared(count, 4)),
-    sampleEnds: new Uint32Array(shared(numSamples, 4)),
+    starts: new Float64Array(shared(order.length, 8)),
+    lengths: new Uint32Array(shared(order.length, 4)),
+    sampleEnds,
   };
-  sortedBy(sampleOf, numSamples).forEach((piece, at) => {
+  order.forEach((piece, at) => {
     plan.starts[at] = starts[piece]!;
     plan.lengths[at] = lengths[piece]!;
-    plan.sampleEnds[sampleOf[piece]!] = at + 1;
   });
   return plan;
 }

@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { appendFileSync, closeSync, existsSync, openSync, readFileSync, readSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { isObject } from '@hayate/crds/object-meta.ts';
@@ -97,9 +97,7 @@ export async function unpackImages(files: readonly DataFile[], columns: ImageCol
   const progress = throttledProgress();
   const onRead = () => progress('reading');
   const versions = await mapFiles(files, (file) => versionOf(file, onRead));
-  const key = createHash('sha256')
-    .update(JSON.stringify([version, fields, imageColumn, labelColumn, versions]))
-    .digest('hex');
+  const key = hash('sha256', JSON.stringify([version, fields, imageColumn, labelColumn, versions]));
   const cache = { root: tokenCacheDirectory(host.env), clock: host.clock };
   const folder = await cachedFolder(cache, key, (partial) => writeTable(partial, files, columns, onRead), onRead).catch(
     failedToCache(`the images of ${files[0]!.name}`, 'the Parquet files'),

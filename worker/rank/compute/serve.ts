@@ -1,4 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
+import type { WarningReason } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
@@ -158,7 +159,7 @@ class Compute {
         this.#base!.upload(message.state.tensors);
         return this.#post({ kind: 'done' });
       case 'digestFirstBatches':
-        return this.#post({ kind: 'firstBatches', digests: await (await this.#data!).digestFirstBatches() });
+        return this.#post({ kind: 'firstBatches', digests: await (await this.#data!).ask('digestFirstBatches') });
       case 'pin':
         this.#pin(message.state);
         return this.#post({ kind: 'done' });
@@ -194,7 +195,7 @@ class Compute {
     const reading = readData(config, directory, (message) => this.#post(message));
     this.#data = reading;
     // The data thread computes the data's fingerprint while this thread traces and compiles.
-    const fingerprinting = reading.then((data) => data.fingerprint());
+    const fingerprinting = reading.then((data) => data.ask('fingerprint'));
     fingerprinting.then(() => this.#post({ kind: 'dataOpened' })).catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
     this.#post({ kind: 'phase', phase: 'data' });
@@ -226,37 +227,28 @@ class Compute {
     const { allReduce } = compiled.request.engine;
     const built = describeTraining(compiled);
     const fingerprint = data && (await fingerprinting);
-    if (fingerprint?.randomnessProblem !== undefined)
-      this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
-    if (fingerprint?.paddingProblem !== undefined && config.training.program.builtin === undefined)
-      this.#post({ kind: 'warning', reason: 'PaddedIterator', message: fingerprint.paddingProblem });
+    this.#warn('UnseededData', fingerprint?.randomnessProblem);
+    if (training.program.builtin === undefined) this.#warn('PaddedIterator', fingerprint?.paddingProblem);
     // The built-in programs count their overlap by rows.
     if (compiled.validation && training.program.builtin === undefined && !onlyEvaluates(config))
-      this.#overlap = await data?.overlap(feedSpecs(compiled.graph));
+      this.#overlap = await data?.ask('overlap', feedSpecs(compiled.graph));
     const summaries = fingerprint?.summaries ?? [];
     const split = fingerprint?.split;
-    if (split?.warning !== undefined) this.#post({ kind: 'warning', reason: 'SplitAdjusted', message: split.warning });
-    const dataProblems = summaries
-      .flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])))
-      .join('; ');
-    if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
-    const { frozenEndToken } = compiled.model.pretrained ?? {};
-    const { samples } = compiled.data;
-    const reviewed = { training, text: fingerprint?.text ?? {}, frozenEndToken };
-    if (config.rank === 0)
-      for (const warning of learningWarnings(reviewed)) this.#post({ kind: 'warning', ...warning });
-    const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
-    if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
-    const [warmup] = warmupWarnings(compiled.optimizer.learningRate, this.#built.steps);
-    if (config.rank === 0 && warmup !== undefined)
-      this.#post({ kind: 'warning', reason: 'LongWarmup', message: warmup });
-    const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
-    if (config.rank === 0 && ignored !== '')
-      this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
+    this.#warn('SplitAdjusted', split?.warning);
+    const dataProblems = summaries.flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])));
+    this.#warn('DataWarning', dataProblems.join('; '));
+    if (config.rank === 0) {
+      const { frozenEndToken } = compiled.model.pretrained ?? {};
+      const reviewed = { training, text: fingerprint?.text ?? {}, frozenEndToken };
+      for (const { reason, message } of learningWarnings(reviewed)) this.#warn(reason, message);
+      this.#warn('LowHostMemory', hostMemoryProblem(compiled, config.pod));
+      this.#warn('LongWarmup', warmupWarnings(compiled.optimizer.learningRate, this.#built.steps)[0]);
+      this.#warn('SettingIgnored', [...engineWarnings, ...compiled.ignoredSettings].join('. '));
+    }
+    const fallback = compiled.notes.find((note) => note.startsWith(attentionFallback));
     // Only bfloat16 supports fused attention. In other precisions unfused attention is expected, so do not warn.
-    const fallbacks =
-      settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
-    if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
+    if (settings.precision === 'bfloat16') this.#warn('AttentionFallback', fallback);
+    const { samples } = compiled.data;
     const dataMessages = [...summaries.map(({ message }) => message), ...epochsMessages(training, samples)];
     this.#post({
       ...built,
@@ -319,8 +311,7 @@ class Compute {
     const { training, config } = this.#requireBuilt();
     const overlap = this.#overlap;
     if (overlap?.isLeak && state.step === 0) throw new ProgramError('badData', overlap.message);
-    if (overlap && config.rank === 0)
-      this.#post({ kind: 'warning', reason: 'ValidationOverlap', message: overlap.message });
+    if (config.rank === 0) this.#warn('ValidationOverlap', overlap?.message);
     const steps = totalSteps(config.training, training.data.samples, state);
     this.#built = { training, config, steps };
     this.#stepsDone = state.step;
@@ -398,6 +389,10 @@ class Compute {
   #requireBuilt(): { training: CompiledTraining; config: WorkerConfig; steps: number } {
     if (this.#built === undefined) throw new Error('the first message must be build');
     return this.#built;
+  }
+
+  #warn(reason: WarningReason, message: string | undefined): void {
+    if (message) this.#post({ kind: 'warning', reason, message });
   }
 
   #post(message: FromCompute): void {
