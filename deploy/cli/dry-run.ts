@@ -5,7 +5,7 @@ import { programMount } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { decodeData, sourceKey, type Configuration as Values } from '@hayate/local/kubelet/inputs/configuration.ts';
 import { containerVariables, inheritedVariables } from '@hayate/local/kubelet/inputs/environment.ts';
-import { filesOf, writeProgram } from '@hayate/local/kubelet/inputs/program-files.ts';
+import { filesOf, writeProgram } from '@hayate/local/kubelet/inputs/pod-inputs.ts';
 import type { Pod } from '@hayate/local/kubelet/pod.ts';
 import { type DryRunOutcome, type DryRunTask, dryRun } from '@hayate/worker/inspect/dry-run.ts';
 import { defaultDirectory } from './command.ts';

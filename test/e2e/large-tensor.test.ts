@@ -14,7 +14,7 @@ import { writeModel } from '../../worker/models/export/write-model.ts';
 import { readModel } from '../../worker/models/files/read-model.ts';
 import { readWeights } from '../../worker/models/files/read-weights.ts';
 import { readTensor } from '../../worker/models/files/source-tensor.ts';
-import { download } from '../../worker/step/state-transfer.ts';
+import { download } from '../../worker/step/weights.ts';
 
 describe('a tensor above 4 GiB @long', function () {
   this.timeout(900_000);

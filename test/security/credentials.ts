@@ -1,5 +1,5 @@
 import { certificateDigest, credentialsMount } from '@hayate/crds/credentials.ts';
-import { writeCredentials } from '@hayate/local/kubelet/inputs/credentials.ts';
+import { writeCredentials } from '@hayate/local/kubelet/inputs/pod-inputs.ts';
 import { generateCredentials } from '@hayate/operator/trainingjob/credentials/certificate.ts';
 
 /** For tests and benchmarks that start ranks without an operator. Each importing process gets its own. */

@@ -10,7 +10,7 @@ import { encodeHello, fenceHash } from '../../worker/communication/transport/hel
 import { grpcLink } from '../../worker/membership/dial.ts';
 import { ControlService } from '../../worker/membership/generated/control.ts';
 import { readEnvironment } from '../../worker/rank/environment.ts';
-import { readCredentials } from '../../worker/rank/group/credentials.ts';
+import { readCredentials } from '../../worker/rank/group/retained.ts';
 import { controlAddress, nextHostPorts, WorkerRig } from '../e2e/worker-group.ts';
 import { credentials, credentialsEnv, foreignCredentials } from './credentials.ts';
 import { flood } from './flood.ts';

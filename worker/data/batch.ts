@@ -3,10 +3,10 @@ import { asProgramError, ProgramError, textOf } from '../errors/program-error.ts
 import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
 import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
 import { severalLabelsProblem } from '../graph/loss/one-class.ts';
-import type { Batch, IterableDataset, TfDataset } from '../program/define.ts';
+import type { Batch, Dataset, IterableDataset, TfDataset } from '../program/define.ts';
 import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { isTfDataset, tfDataBatches } from './elements.ts';
-import { type DataPart, rejectUnknownKeys } from './samples.ts';
+import { type DataPart, isMapStyle, peekSample, rejectUnknownKeys } from './samples.ts';
 
 /** Iterates over a program's batches. Errors thrown by the program are wrapped in a {@link ProgramError}. */
 export async function* batchesOf(
@@ -165,4 +165,14 @@ function oneHotLabels(graph: Graph, value: number): Pick<FeedSpec, 'classes' | '
   const root = (id: unknown) => graph.values[id as number]?.aliasOf ?? id;
   const node = graph.nodes.find(({ kernel, inputs }) => kernel === 'OneHot' && root(inputs['indices']) === value);
   return node ? { classes: node.attrs['depth'] as number, ignoreIndex: defaultIgnoreIndex } : { classes: undefined };
+}
+
+/**
+ * Reads a dataset of any kind for inspection. Yields each sample of an indexed dataset, or undefined if it is corrupt,
+ * each batch or element of a stream, and arrays in memory as one batch.
+ */
+export async function* readInOrder(part: DataPart, dataset: Dataset): AsyncGenerator<Batch | undefined> {
+  if (!isMapStyle(dataset)) return yield* batchesOf(part, dataset);
+  if (!('getItem' in dataset)) return yield dataset;
+  for (let index = 0; index < dataset.numSamples; index++) yield await peekSample(dataset, index);
 }

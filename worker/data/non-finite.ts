@@ -1,9 +1,8 @@
 import { asProgramError } from '../errors/program-error.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Dataset } from '../program/define.ts';
-import type { FeedSpec } from './batch.ts';
+import { type FeedSpec, readInOrder } from './batch.ts';
 import { originalIndices } from './random-split.ts';
-import { readInOrder } from './read-in-order.ts';
 import { perSample } from './rows.ts';
 import { type DataPart, isMapStyle } from './samples.ts';
 

@@ -2,9 +2,9 @@ import { inspection, lineages, type ShuffledCut } from '../engine/shuffled-cut.t
 import { ProgramError } from '../errors/program-error.ts';
 import type { ArrayDataset, Batch, BatchData, Dataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
+import { readInOrder } from './batch.ts';
 import { isTfDataset } from './elements.ts';
 import { readerOf } from './item-reader.ts';
-import { readInOrder } from './read-in-order.ts';
 import { copyOfBatch, isMapStyle } from './samples.ts';
 
 export class ValidationLeakError extends ProgramError {}

@@ -7,7 +7,6 @@ import { withDecodingCache } from '../layers/decoding-cache.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
 import { paddingObstacle, sampleDependence } from './batch-dependence.ts';
-import { hasCustomCode } from './custom-layers.ts';
 import { CacheRecorder, type DecodingGraph, type DecodingShape, resizeToChunks, supportsCache } from './decoding.ts';
 import type { DescribedModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
@@ -29,7 +28,7 @@ import {
   type ValueId,
   type Variable,
 } from './graph.ts';
-import { rejectUntrackedWeights, type Weight } from './layers.ts';
+import { hasCustomCode, rejectUntrackedWeights, type Weight } from './layers.ts';
 import { meanStatistics } from './loss/builtin-metrics.ts';
 import { finalActivation, scoresOf } from './loss/logits.ts';
 import { fusedLoss, lossTerms } from './loss/loss.ts';

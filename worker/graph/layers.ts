@@ -3,8 +3,24 @@ import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.t
 import { GraphError } from '../errors/graph-error.ts';
 import type { LayerNode, LayerTree } from '../layers/layer-tree.ts';
 import { wiredOptions } from '../layers/run-model.ts';
-import { isCustom } from './custom-layers.ts';
 import type { Recording } from './recording.ts';
+
+/** The classes of tf.layers and of Hayate. They are registered when this module loads, before any program runs. */
+const knownClasses = new Set<unknown>(
+  Object.values(tf.serialization.SerializationMap.getMap().classNameMap).map(([known]) => known),
+);
+
+/** Whether the program has defined the class of this layer or activation. */
+export const isCustom = (instance: object) => !knownClasses.has(instance.constructor);
+
+/** Whether running the model runs code of the program. Built-in programs have none, and so need no further traces. */
+export function hasCustomCode({ nodes }: LayerTree): boolean {
+  return nodes.some(({ layer }) => {
+    const { activation } = layer as { activation?: unknown };
+    const isOwnActivation = activation instanceof tf.serialization.Serializable && isCustom(activation);
+    return isOwnActivation || isCustom(layer);
+  });
+}
 
 const alternatives: Readonly<Record<string, string>> = {
   CategoryEncoding: 'it reads tensor data on the host; encode categories in data, or use embedding',

@@ -1,11 +1,12 @@
 import { existsSync } from 'node:fs';
+import path from 'node:path';
 import { cacheRoot } from './cache.ts';
-import { gpuSupportProblems } from './cuda/gpu-support.ts';
-import { doctor } from './doctor.ts';
-import { installXla } from './install.ts';
+import { gpuSupportProblems, type Machine, requiredCudaLibraries, visibleGpus } from './cuda/gpu-support.ts';
+import { describeNccl } from './cuda/nccl.ts';
+import { installXla, missingXlaComponents } from './install.ts';
 import { InstallError } from './install-error.ts';
-import { inspectMachine } from './machine.ts';
-import { probeInSubprocess } from './probe.ts';
+import { inspectMachine, missingPrerequisites } from './machine.ts';
+import { type Probe, probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 /** Warns if the XLA addon must be rebuilt because its C++ sources changed. Until then, local jobs use wasm. */
@@ -46,4 +47,50 @@ export async function prepareEngine(
     else logError(`cannot install into ${cacheRoot(env)} (${message}); set XDG_CACHE_HOME to a writable directory`);
     return 1;
   }
+}
+
+/** Prints XLA's installation status and missing prerequisites for CPU and GPU. Returns true if either device works. */
+async function doctor(env: NodeJS.ProcessEnv, log: (line: string) => void): Promise<boolean> {
+  const row = (what: string, found: string) => log(`${what.padEnd(9)} ${found}`);
+  const root = cacheRoot(env);
+  const machine = await inspectMachine(root, env);
+  row('cache', root);
+  row('node', `${process.version}, ${machine.platform}, glibc ${machine.glibc ?? 'none'}`);
+  row('python3', machine.python ?? 'none');
+  row('pip', machine.pip ?? 'none');
+  row('compiler', machine.compiler ?? 'none');
+  let isUsable = false;
+  for (const device of ['cpu', 'gpu'] as const) {
+    const paths = xlaPaths(env, device);
+    const { plugin, addon } = paths;
+    const probed = await probeInSubprocess(device, env);
+    const advice = `run npx hayate install ${device}`;
+    isUsable ||= probed.problem === undefined;
+    log('');
+    row(device, `XLA for ${device.toUpperCase()}s`);
+    row('plugin', existsSync(plugin) ? plugin : `not installed: ${advice}`);
+    row('addon', existsSync(addon) ? addon : `not built: ${advice}`);
+    row('loads', probed.problem === undefined ? `yes, ${probed.version}` : `no: ${probed.problem}`);
+    if (device === 'gpu') for (const [what, found] of gpuRows(machine, probed)) row(what, found);
+    if (probed.problem !== undefined)
+      for (const problem of missingPrerequisites(machine, missingXlaComponents(paths))) row('missing', problem);
+  }
+  return isUsable;
+}
+
+export function gpuRows(machine: Machine, probed: Probe): [string, string][] {
+  const { gpus, cudaFiles } = machine;
+  const described = gpus.map(({ name, driver, memoryMiB }) => `${name}, driver ${driver}, ${memoryMiB} MiB`);
+  const found = requiredCudaLibraries.flatMap(
+    (soname) => cudaFiles.find((file) => path.basename(file) === soname) ?? [],
+  );
+  const directories = [...new Set(found.map((file) => path.dirname(file)))];
+  const where = found.length === 0 ? '' : ` in ${directories.join(', ')}`;
+  const all = [...gpuSupportProblems(machine), ...(probed.problem === undefined ? [] : ['the engine does not load'])];
+  return [
+    ['GPU', described.length > 0 ? described.join('; ') : 'none found'],
+    ['CUDA', `${found.length} of ${requiredCudaLibraries.length} libraries found${where}`],
+    ...(probed.nccl === undefined ? [] : [['NCCL', describeNccl(probed.nccl)] satisfies [string, string]]),
+    ['GPU use', all.length > 0 ? `not used: ${all.join('; ')}` : `used: ${visibleGpus(machine)[0]?.name}`],
+  ];
 }

@@ -9,8 +9,7 @@ import type { HostData } from '../engine/tensor.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { batchFeeds } from '../graph/graph.ts';
 import type { RunRequest } from './messages.ts';
-import { readNow } from './readers.ts';
-import type { StepContext } from './step-context.ts';
+import { readNow, type StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 

@@ -5,6 +5,7 @@ import { extendEngine, openTestEngine } from '../engine/testing/test-engines.ts'
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './gradient-reducer.ts';
 import type { StepDone } from './messages.ts';
+import { DataStallDetector } from './step-reporter.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 /** The loss is w·x, so the gradient is x: (3, 4) times the number of the step. */
@@ -149,6 +150,30 @@ describe('the time of a step', () => {
     assert.deepEqual(
       postedOf(result, 'step').map(({ dataSeconds }) => dataSeconds),
       [0, 0, 0, 60, 0, 0],
+    );
+  });
+});
+
+/** The warnings from 100 steps with the given data wait and compute times. */
+function warnings(waitMs: (step: number) => number, computeMs: number): string[] {
+  const data = new DataStallDetector();
+  return Array.from({ length: 100 }, (_, step) => {
+    const dataSeconds = waitMs(step) / 1000;
+    return data.record({ seconds: dataSeconds + computeMs / 1000, dataSeconds, exposedSeconds: 0 }) ?? [];
+  }).flat();
+}
+
+describe('DataStallDetector', () => {
+  it('warns once with the fraction of time spent waiting', () => {
+    const [first = '', ...others] = warnings(() => 30, 10);
+    assert.match(first, /waits 75\.0 % of the time for the program's data/);
+    assert.deepEqual(others, []);
+  });
+
+  it('ignores stalls during warmup', () => {
+    assert.deepEqual(
+      warnings((step) => (step < 10 ? 1000 : 1), 10),
+      [],
     );
   });
 });

@@ -4,8 +4,7 @@ import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Event, Schedule } from '../memory/event.ts';
 import { asHostReducer } from './gradient-reducer.ts';
 import type { RunRequest } from './messages.ts';
-import { readNow } from './readers.ts';
-import type { Reading, StepContext } from './step-context.ts';
+import { type Reading, readNow, type StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
 

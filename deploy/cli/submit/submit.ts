@@ -9,6 +9,7 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import type { Login } from '@hayate/operator/kube/login.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { programFiles, typeProblems } from '@hayate/worker/program/program-files.ts';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
@@ -17,9 +18,8 @@ import type { Configuration, Manifest, Manifests } from '../manifest.ts';
 import { jsonOutput, type Output, type Terminal, textOutput } from '../output.ts';
 import { type FollowedJob, followJobs } from '../progress/follow.ts';
 import { isFinished, type JobState, lastRootCause } from '../progress/job-state.ts';
-import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
+import { exitStatus, exportCommands, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf, contextFlags, describeNamespace } from './access.ts';
-import { nextSteps } from './next-steps.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { checkPrerequisites } from './prerequisites.ts';
 import { accessProblem, clusterProblem, isImmutableFieldError, parametersProblem } from './problems.ts';
@@ -208,4 +208,52 @@ async function applyAll(
 async function phaseOf(client: KubeClient, namespace: string, name: string): Promise<Phase | undefined> {
   const job = await client.get<TrainingJob>(resource, namespace, name).catch(() => undefined);
   return job?.status?.phase;
+}
+
+/**
+ * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop unfinished jobs.
+ * @param jobs the jobs as they were last seen
+ * @param results results of the finished jobs
+ * @param hasGeneratedNames whether any manifest has `generateName`, so that the same command would create another job
+ */
+export function nextSteps(
+  jobs: readonly TrainingJob[],
+  results: readonly (Pick<JobResult, 'state'> & Partial<Pick<JobResult, 'ranks'>>)[],
+  access: Pick<ClusterAccess, 'context'>,
+  hasGeneratedNames = false,
+): string[] {
+  const resultOf = ({ metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>) =>
+    results.find(({ state }) => state.name === name && state.namespace === namespace);
+  const commands = jobs.flatMap((job) => {
+    const { state, ranks } = resultOf(job) ?? {};
+    if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
+    return exportCommands(state.name, `${state.name} ${contextFlags(access, job.metadata.namespace)}`, ranks?.[0]);
+  });
+  const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));
+  const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
+  return [
+    ...(commands.length === 0 ? [] : [heading, ...commands]),
+    ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access, hasGeneratedNames)),
+  ];
+}
+
+function detachHints(job: TrainingJob, access: Pick<ClusterAccess, 'context'>, hasGeneratedNames: boolean): string[] {
+  const { name } = job.metadata;
+  const kubectl = `kubectl ${contextFlags(access, job.metadata.namespace)}`;
+  const watch = `${kubectl} get trainingjob ${name} --watch`;
+  const following = hasGeneratedNames
+    ? [watch, '(do not repeat this command: with generateName, it would start another job)']
+    : ['run the same command again, or', watch];
+  return [
+    `${name} ${outlookOf(job)}.`,
+    `  follow it     ${following[0]}`,
+    `                ${following[1]}`,
+    `  stop it       ${kubectl} delete trainingjob ${name}`,
+  ];
+}
+
+function outlookOf({ spec, status = {} }: TrainingJob): string {
+  const isRefused = conditionOf(status, 'Accepted')?.status === 'False';
+  if (isRefused) return 'stays on the cluster, but the operator refuses its spec; its condition Accepted says why';
+  return spec.suspend ? 'stays suspended until you set spec.suspend to false' : 'keeps running on the cluster';
 }

@@ -2,13 +2,19 @@ import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { maxPodsPerReconcile } from '../batches.ts';
-import { type DesiredCondition, isTrue, normal } from '../conditions.ts';
+import { type DesiredCondition, hasTrained, isTrue, normal } from '../conditions.ts';
 import { type Action, type Plan, type PlanSettings, type ReportSource, withRequeue } from '../decision.ts';
-import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
+import {
+  checkpointPathOf,
+  checkpointsPersistent,
+  mountsEmptyDirForCheckpoints,
+  withCheckpointVolume,
+} from '../desired/checkpoint-volume.ts';
 import { withCredentials } from '../desired/credentials.ts';
 import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
@@ -23,13 +29,13 @@ import { replacedIn } from '../recovery.ts';
 import { isAwaited, removePods, waitForEnd } from '../removal.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, type Member, preparationOf, type Starting } from '../startup.ts';
-import { restartUncounted } from '../status/end-attempt.ts';
+import { fail, restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
+import { checkSpec } from '../stored-spec.ts';
 import { adviceToMove, describeSkew, imageOf, isImageTooFar, withWorkerVersion } from '../worker-image.ts';
 import { attemptOf, indexOf } from '../worker-pod.ts';
 import { endingsOf } from './endings.ts';
 import { type Group, groupOf, survivorsOf } from './group.ts';
-import { refuseWithoutStorage } from './no-storage.ts';
 import { controlAddressOf } from './suspect.ts';
 
 /** Plans for a job whose attempt is under way. The attempt ends if one of its endings is due, and else continues. */
@@ -233,4 +239,29 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
     survivors: (isFirst ? survivors : survivors.slice(0, 1)).map(addressOf),
     ...(rank0 && { rank0: addressOf(rank0) }),
   };
+}
+
+/** Refuses a job whose model would vanish with its pod. See docs/design/reconciliation-and-recovery.md. */
+
+/**
+ * Fails a job that is about to train without storage. It judges by the pod of rank 0 as the API server has stored it,
+ * because an admission webhook may have added a volume. Returns undefined if the job may go on.
+ */
+function refuseWithoutStorage(observed: Observed, job: Job, members: readonly Member[]): Plan | undefined {
+  const { status, stored } = observed;
+  const { checkpoint } = job.spec;
+  const rank0 = members.find(({ pod }) => indexOf(pod) === 0);
+  if (rank0 === undefined || onlyEvaluates(job.spec) || checkpointsPersistent(rank0.pod, checkpoint).status)
+    return undefined;
+  // A worker is ready once it trains. The status lacks its steps if no operator was running meanwhile.
+  if (hasTrained(status) || isTrue(status, 'Running') || isUp(rank0.state)) return undefined;
+  // An emptyDir of the job defaults is not the user's decision to discard the model.
+  const ownTemplate = checkSpec(stored).spec!.workers.template;
+  if (mountsEmptyDirForCheckpoints(ownTemplate, checkpoint)) return undefined;
+
+  const path = checkpointPathOf(checkpoint);
+  const problem = `the trained model would be lost with the pod of rank 0, because ${path} is not on a persistent volume`;
+  const storage = 'checkpoint.volumeClaimName set to a PersistentVolumeClaim, or checkpoint.directory to an s3:// URL';
+  const discarding = `To train without keeping the model, mount an emptyDir at ${path} in workers.template`;
+  return fail(observed, 'NoVolume', `${problem}. Delete the job, and apply it again with ${storage}. ${discarding}`);
 }

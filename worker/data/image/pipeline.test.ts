@@ -3,8 +3,7 @@ import { readFileSync } from 'node:fs';
 import { generator } from '../../engine/random.ts';
 import type { Transform } from '../../program/pixels.ts';
 import { randomRegion } from './geometry.ts';
-import { decodeImage } from './pipeline.ts';
-import { resize } from './resize.ts';
+import { decodeImage, resize } from './pipeline.ts';
 import reference from './testing/reference.json' with { type: 'json' };
 import { transforms as T } from './transforms.ts';
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { gpuRows } from '../doctor.ts';
+import { gpuRows } from '../prepare.ts';
 import {
   type Gpu,
   gpuSupportProblems,

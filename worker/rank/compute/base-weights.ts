@@ -10,7 +10,7 @@ import { weightsError } from '../../models/files/read-weights.ts';
 import { loadReads, planReads, type Read } from '../../models/files/sharded-reading.ts';
 import type { SourceTensor } from '../../models/files/source-tensor.ts';
 import { matchBaseWeights, openChecked } from '../../models/hugging-face/load-weights.ts';
-import { padded } from '../../step/state-transfer.ts';
+import { padded } from '../../step/weights.ts';
 
 export interface ReadBaseRequest {
   /** The weights to read now. The base model is loaded in rounds, and each round fills one reused host buffer. */

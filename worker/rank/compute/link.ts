@@ -12,8 +12,15 @@ import { openStopGate, setLastStep } from '../../step/stop-gate.ts';
 import { WorkerError } from '../termination.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
-import type { Connected, FromCompute, GradientAllReduce, JobToBuild, ToCompute } from './messages.ts';
-import { packMessage, unpackMessage } from './pack.ts';
+import {
+  type Connected,
+  type FromCompute,
+  type GradientAllReduce,
+  type JobToBuild,
+  packMessage,
+  type ToCompute,
+  unpackMessage,
+} from './messages.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 

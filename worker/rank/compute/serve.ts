@@ -69,15 +69,16 @@ import { lastStepOf, passStopGate } from '../../step/stop-gate.ts';
 import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
-import type {
-  FromCompute,
-  GradientAllReduce,
-  JobToBuild,
-  StartupProgress,
-  StoreRequest,
-  ToCompute,
+import {
+  type FromCompute,
+  type GradientAllReduce,
+  type JobToBuild,
+  packMessage,
+  type StartupProgress,
+  type StoreRequest,
+  type ToCompute,
+  unpackMessage,
 } from './messages.ts';
-import { packMessage, unpackMessage } from './pack.ts';
 
 export interface ProgramAndEngine {
   program: TrainingProgram;

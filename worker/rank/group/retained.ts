@@ -1,6 +1,9 @@
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import type { Credentials } from '@hayate/crds/credentials.ts';
+import { type Credentials, certificateDigest, credentialsFiles, credentialsMount } from '@hayate/crds/credentials.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { type ControlPort, openControlPort } from '../../membership/control-port.ts';
@@ -8,8 +11,8 @@ import type { Announcement } from '../../membership/generated/control.ts';
 import { Announcements } from '../../membership/recovery/announcements.ts';
 import { serveRecovery } from '../../membership/recovery/service.ts';
 import type { Context } from '../context.ts';
-import { listenAddress } from '../environment.ts';
-import { readCredentials } from './credentials.ts';
+import { type Environment, listenAddress } from '../environment.ts';
+import { WorkerError } from '../termination.ts';
 import { holdsSnapshots, SnapshotHolder } from './snapshot-holder.ts';
 
 /** Everything that a rank's process keeps when the job restarts, that is, from one attempt to the next. */
@@ -75,4 +78,28 @@ export function takeBuffer(retained: Retained, layout: StateLayout): TrainingSta
 export function collectGarbage(): void {
   setFlagsFromString('--expose-gc');
   runInNewContext('gc()');
+}
+
+/**
+ * Reads the job's credentials, and checks that the certificate is the one that the operator issued. The operator cannot
+ * detect a replaced Secret itself, because it has no permission to read Secrets.
+ * @throws WorkerError if the credentials are missing or were replaced
+ */
+export function readCredentials({ credentialsDirectory: directory, certificateSha256 }: Environment): Credentials {
+  if (directory === undefined) {
+    const message = `${credentialsMount.variable} is not set; workers must be started by an operator of the same version`;
+    throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
+  }
+  try {
+    const certificate = readFileSync(join(directory, credentialsFiles.certificate), 'utf8');
+    const privateKey = readFileSync(join(directory, credentialsFiles.privateKey), 'utf8');
+    if (certificateDigest(certificate) !== certificateSha256)
+      throw new Error('the operator did not issue this certificate; check who can write Secrets in the namespace');
+    if (!new X509Certificate(certificate).checkPrivateKey(createPrivateKey(privateKey)))
+      throw new Error('the private key does not match the certificate');
+    return { certificate, privateKey };
+  } catch (cause) {
+    const message = `invalid credentials in ${directory}: ${(cause as Error).message}`;
+    throw new WorkerError({ class: 'credentials', reason: 'InvalidCredentials', message }, { cause });
+  }
 }

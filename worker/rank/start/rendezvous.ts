@@ -13,11 +13,14 @@ import { allTensors, byteChunks, shardCount, totalBytes, withoutSlots } from '..
 import { triesOrders } from '../../communication/schedule/order-trial.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import { computeSecondsOf, predictUpdate } from '../../communication/schedule/predict-step.ts';
-import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
+import type { AllReducePlan, LinkConstants, Order } from '../../communication/types.ts';
 import type { BuildSummary, IdentifiedBuild } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
+import { programDirectory } from '../../program/directory.ts';
+import { withLocation } from '../../program/error-location.ts';
+import { moduleFile } from '../../program/load.ts';
 import { type Attempt, openSaver, reportProgress, reportWarning } from '../attempt.ts';
 import type { GradientAllReduce } from '../compute/messages.ts';
 import type { Group } from '../group/group.ts';
@@ -33,9 +36,7 @@ import { readsBaseInEachPod } from '../weights/base-model.ts';
 import { type LoadedWeights, loadWeights } from '../weights/load.ts';
 import { describePlan, ownCheckpoint, resumedFrom } from '../weights/plan.ts';
 import type { PretrainedFiles } from '../weights/pretrained-files.ts';
-import { agreedOrder } from './agreed-order.ts';
 import type { Backend } from './backend.ts';
-import { requireDistinctBatches } from './distinct-batches.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -296,4 +297,47 @@ function reporterOf(attempt: Attempt, group: Group): (download: Transfer) => voi
 
 function sha256(value: object): string {
   return createHash('sha256').update(JSON.stringify(value)).digest('hex');
+}
+
+/**
+ * Returns the `communication.order` that all ranks obey, which is that of rank 0. If the spec has changed, a new pod
+ * has another order than the surviving pods, and ranks in different orders would wait for each other forever.
+ */
+export function agreedOrder(ranks: readonly Pick<PeerInfo, 'order'>[]): Order | undefined {
+  return (['Priority', 'FIFO'] as const).find((order) => order === ranks[0]!.order);
+}
+
+/**
+ * Finds two neighboring ranks that get the same batches, although one batch differs from the next. Other pairs of ranks
+ * may rightly be equal, if the dataset is smaller than a global batch.
+ * @param digests for each rank, those of its first batches
+ * @returns the lower of the two ranks
+ */
+export function rankWithEqualNeighbor(digests: readonly (readonly string[])[]): number | undefined {
+  const rank = digests.findIndex((own, at) => new Set(own).size > 1 && own.join() === digests[at + 1]?.join());
+  return rank < 0 ? undefined : rank;
+}
+
+/**
+ * Refuses a batch generator that ignores `rank`. All ranks must call it concurrently.
+ * @param firstBatch the digest of this rank's first batch, or an empty text unless the program shards its data itself
+ */
+async function requireDistinctBatches(
+  { config, compute }: Attempt,
+  { member }: Group,
+  firstBatch: string,
+): Promise<void> {
+  if (config.worldSize === 1 || config.training.program.builtin !== undefined) return;
+  // Read further batches only on suspicion, because a generator may be slow, or may wait for the first step.
+  const firsts = await member.allGather('batches', firstBatch);
+  if (!firsts.some((digest, rank) => digest !== '' && digest === firsts[rank + 1])) return;
+  const gathered = await member.allGather('batches', (await compute.digestFirstBatches()).join());
+  const rank = rankWithEqualNeighbor(gathered.map((digests) => digests.split(',')));
+  if (rank === undefined) return;
+  const problem = `data yields the same batches on ranks ${rank} and ${rank + 1}, so the job would train on only a part of its samples`;
+  const advice =
+    'begin at startSample + rank * batchSize and advance by globalBatchSize, or return { numSamples, getItem }, which Hayate shards';
+  const module = moduleFile(config.training.program, programDirectory(process.env, process.cwd()));
+  const message = withLocation(`${problem}; ${advice}`, new Error(problem), module);
+  throw new WorkerError({ class: 'program', reason: 'BadData', message, blamedRank: 0 });
 }

@@ -9,7 +9,7 @@ import { R2Server } from '../../io/storage/testing/r2-server.ts';
 import { writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
-import { packMessage, unpackMessage } from '../compute/pack.ts';
+import { packMessage, unpackMessage } from '../compute/messages.ts';
 import { terminationOf } from '../termination.ts';
 import { restore } from '../weights/testing/restore.ts';
 import { Saver, type SaverOptions } from './saver.ts';

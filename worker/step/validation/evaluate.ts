@@ -9,8 +9,7 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { type MetricLayout, splitStatistics } from '../../graph/loss/statistics.ts';
 import { withBatchSize } from '../../graph/model.ts';
 import type { MetricSum } from '../../membership/generated/control.ts';
-import { readNow } from '../readers.ts';
-import type { StepContext } from '../step-context.ts';
+import { readNow, type StepContext } from '../step-context.ts';
 import { trainStep } from '../train-step.ts';
 import { openLedger, type Weights } from '../weights.ts';
 

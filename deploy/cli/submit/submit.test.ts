@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Phase } from '@hayate/crds/trainingjob.ts';
-import { nextSteps } from './next-steps.ts';
+import { nextSteps } from './submit.ts';
 
 const access = { context: 'lab' };
 const job = (name: string, fields: object = {}) =>

@@ -1,6 +1,13 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { rankWithEqualNeighbor } from './distinct-batches.ts';
+import { agreedOrder, rankWithEqualNeighbor } from './rendezvous.ts';
+
+describe('agreedOrder', () => {
+  it("is rank 0's order, whatever a rank's own config says", () => {
+    assert.equal(agreedOrder([{ order: 'FIFO' }, { order: '' }]), 'FIFO');
+    assert.equal(agreedOrder([{ order: '' }, { order: 'Priority' }]), undefined);
+  });
+});
 
 describe('The batches of a generator that cycles through a dataset', () => {
   const job = fc.record({

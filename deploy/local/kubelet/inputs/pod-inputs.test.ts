@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { readProgram, writeProgram } from './program-files.ts';
+import { readProgram, writeProgram } from './pod-inputs.ts';
 
 const values = { 'main.ts': 'main', 'lib_model.ts': 'model' };
 type ConfigMapVolume = { name: string; items?: { key: string; path: string }[] };
