@@ -91,7 +91,9 @@ const dashboards = z
     enabled: z
       .boolean()
       .default(true)
-      .describe('Create a ConfigMap for each dashboard, to be loaded by the Grafana sidecar.'),
+      .describe(
+        'Create a ConfigMap for each dashboard, to be loaded by the Grafana sidecar. A release with scope: namespace creates none, because all teams share those of the release with scope: crd.',
+      ),
     namespace: name.default('').describe('Namespace for the ConfigMaps. Defaults to the release namespace.'),
     labels: labels.default({ grafana_dashboard: '1' }).describe('Labels by which the sidecar finds the ConfigMaps.'),
     annotations: z.record(z.string(), z.string()).default({ grafana_folder: 'Hayate' }),
@@ -121,7 +123,7 @@ export const values = z.strictObject({
     .enum(['cluster', 'namespace', 'crd'])
     .default('cluster')
     .describe(
-      'What to install. cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.',
+      'What to install. cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator. namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must already be installed. crd: only the TrainingJob CRD, its RBAC roles and the dashboards; requires a cluster administrator.',
     ),
   gangScheduler: z
     .enum(['auto', 'volcano', 'none'])

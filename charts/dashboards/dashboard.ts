@@ -29,7 +29,11 @@ export function emptyDashboard(
 export function dashboardJson(builder: dashboard.DashboardBuilder): string {
   const visible = (key: string, value: unknown) =>
     key === 'placement' && value === 'inControlsMenu' ? undefined : value;
-  return `${JSON.stringify(builder.build(), visible, 2)}\n`;
+  const built = builder.build();
+  // Some versions of Grafana lose a panel without an id when they convert the dashboard to their newer schema.
+  const panels = (built.panels ?? []).flatMap((panel) => [panel, ...('panels' in panel ? panel.panels : [])]);
+  for (const [at, panel] of panels.entries()) panel.id = at + 1;
+  return `${JSON.stringify(built, visible, 2)}\n`;
 }
 
 /** A drop-down variable. With `multi`, several values can be selected, and the default is All. */

@@ -18,7 +18,7 @@ images:
 # cluster: the CRD and an operator that watches all namespaces; requires a cluster administrator.
 # namespace: only an operator for the release namespace; requires no permissions outside it, but the CRD must
 # already be installed.
-# crd: only the TrainingJob CRD and its RBAC roles; requires a cluster administrator.
+# crd: only the TrainingJob CRD, its RBAC roles and the dashboards; requires a cluster administrator.
 scope: cluster
 
 # Which scheduler places all workers of a job, or none.
@@ -74,6 +74,7 @@ monitoring:
 
 dashboards:
   # Create a ConfigMap for each dashboard, to be loaded by the Grafana sidecar.
+  # A release with scope: namespace creates none, because all teams share those of the release with scope: crd.
   enabled: true
   # Namespace for the ConfigMaps.
   # Defaults to the release namespace.

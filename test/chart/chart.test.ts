@@ -108,15 +108,30 @@ describeChart('the chart', () => {
     assert.ok(names(objects).includes('Deployment hayate-operator'));
   });
 
-  it('installs only the CRD and its roles with scope=crd', () => {
+  it('installs only the CRD, its roles and the dashboards with scope=crd', () => {
     assert.deepEqual(names(render({ scope: 'crd', 'images.registry': '' })), [
       'ClusterRole hayate-admin',
       'ClusterRole hayate-cluster-reader',
       'ClusterRole hayate-edit',
       'ClusterRole hayate-kueue',
       'ClusterRole hayate-view',
+      'ConfigMap hayate-dashboard-fleet',
+      'ConfigMap hayate-dashboard-job',
+      'ConfigMap hayate-dashboard-operator',
       'CustomResourceDefinition trainingjobs.hayate.dev',
     ]);
+  });
+
+  it("gives a team's release no dashboard, which its uninstall would remove for everyone", () => {
+    assert.doesNotMatch(names(render({ scope: 'namespace' })).join(), /dashboard/);
+  });
+
+  it('numbers the panels of each dashboard', () => {
+    for (const name of ['fleet', 'job', 'operator']) {
+      const file = new URL(`../../charts/hayate/dashboards/${name}.json`, import.meta.url);
+      const { panels } = JSON.parse(readFileSync(file, 'utf8')) as { panels: { id?: number }[] };
+      assert.equal(new Set(panels.map(({ id }) => id).filter(Boolean)).size, panels.length);
+    }
   });
 
   it('sets no user ID, since OpenShift assigns a range per namespace', () => {

@@ -1,4 +1,5 @@
-{{- if and .Values.dashboards.enabled (ne .Values.scope "crd") }}
+{{- /* Grafana has one dashboard per UID, so only the release that a cluster has once may own them. */}}
+{{- if and .Values.dashboards.enabled (ne .Values.scope "namespace") }}
 {{- range $file, $_ := .Files.Glob "dashboards/*.json" }}
 ---
 apiVersion: v1
