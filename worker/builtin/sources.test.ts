@@ -243,6 +243,16 @@ describe('the sources of a built-in program', function () {
     await assert.rejects(open({ data: { path: 'a/b', subset: 'fr' } }), /: fr \(test\), en \(test, train\); choose/);
   });
 
+  it('read all parts of a split that the Hub has divided', async () => {
+    const sha = '2'.repeat(40);
+    const names = [0, 1].map((part) => `default/train-part${part}/0000.parquet`);
+    server.listDataset('a/parts', ['refs/convert/parquet'], sha, names);
+    for (const name of names)
+      cpSync(dataFixture('snappy.parquet'), server.path(`datasets/a/parts/resolve/${sha}/${name}`));
+    const { lines } = await open({ data: { path: 'a/parts', split: 'train' }, validationSplit: 0 });
+    assert.match(lines[0]!, /48 rows/);
+  });
+
   it("advise a dataset's own files if the Hub has no Parquet copy of the dataset", async () => {
     const data = { path: 'a/private', split: 'train' };
     const errorFor = (status: number) => ({

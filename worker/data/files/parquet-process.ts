@@ -19,6 +19,14 @@ const zlibCodecs: Compressors = {
   ZSTD: bounded(zstdDecompressSync),
 };
 
+async function lz4Codecs(): Promise<Compressors> {
+  const { compressors } = await import('hyparquet-compressors');
+  // The dictionary page of a column without values is empty, and the library cannot decode that.
+  const codec = (name: 'LZ4' | 'LZ4_RAW') => (input: Uint8Array, length: number) =>
+    length === 0 ? new Uint8Array() : compressors[name]!(input, length);
+  return { LZ4: codec('LZ4'), LZ4_RAW: codec('LZ4_RAW') };
+}
+
 function decodeFooter({ bytes, sizeBytes, selected }: FooterTask): Footer {
   const metadata = parquetMetadata(new Uint8Array(bytes).buffer);
   const allColumns = parquetSchema(metadata).children.map(({ element }) => element.name);
@@ -54,7 +62,7 @@ async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask
     return result.buffer;
   };
   const isLz4 = metadata.row_groups[0]?.columns.some(({ meta_data }) => meta_data?.codec.startsWith('LZ4'));
-  const compressors = { ...(isLz4 && (await import('hyparquet-compressors')).compressors), ...zlibCodecs };
+  const compressors = { ...(isLz4 && (await lz4Codecs())), ...zlibCodecs };
   const file = { byteLength: sizeBytes, slice };
   // Without `utf8: false`, binary columns would be decoded as text.
   return await parquetReadObjects({ file, metadata, columns, compressors, utf8: false });

@@ -76,7 +76,10 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
     const decodedBytes = sizeBytes + bytesPerValue * (total(group, 'num_values') + numSamples);
     if (decodedBytes > maxRowGroupBytes) {
       const problem = `${file.name} has a row group that decodes to more than ${maxRowGroupBytes / MiB} MiB`;
-      throw new ProgramError('badData', `${problem}; select fewer columns, or write it with a smaller row_group_size`);
+      const rewrite =
+        "pyarrow.parquet.write_table(pyarrow.parquet.read_table(FILE), 'new.parquet', row_group_size=100)";
+      const advice = `select fewer columns, or download the file if it is on the Hub, and write it with a smaller row_group_size: ${rewrite}`;
+      throw new ProgramError('badData', `${problem}; ${advice}`);
     }
     const read = async (): Promise<LoadedBlock> => {
       const ranges: RowGroupTask['ranges'] = [];

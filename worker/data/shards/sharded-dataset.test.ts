@@ -177,6 +177,18 @@ describe('Sharded datasets', function () {
     await assert.rejects(read(shards, { maxSkippedSamples: 99, steps: 1 }), /are corrupt/);
   });
 
+  it('reads a column without values in a Parquet file with LZ4', async () => {
+    const seen: unknown[] = [];
+    const data = await parquetDataset(fixture('lz4-nulls.parquet'), {
+      map: (row) => ({ x: Int32Array.of(seen.push(row)) }),
+    });
+    for (const index of range(data.numSamples)) await data.getItem(index, Math.random);
+    assert.deepEqual(
+      seen.slice(-2),
+      [0, 1].map((id) => ({ id, path: null })),
+    );
+  });
+
   for (const codec of ['none', 'snappy', 'gzip', 'brotli', 'zstd', 'lz4'])
     it(`reads pyarrow's Parquet over HTTP with compression ${codec}`, async () => {
       server.write('a.parquet', readFileSync(fixture(`${codec}.parquet`)));

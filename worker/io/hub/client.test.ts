@@ -133,13 +133,64 @@ describe('A dataset on the Hub', () => {
       assert.ok((await resolve(`hf://datasets/a/b/${glob}`)).length >= nested.length, glob);
   });
 
+  describe('in its Parquet copy', () => {
+    const glob = (split: string) => `hf://datasets/a/b@refs/convert/parquet/en/${split}/*.parquet`;
+    /** The object id of each file, by commit. The last commit is the current one. */
+    let commits: Record<string, Record<string, string>>;
+    let pins: Record<string, string | undefined>;
+    let warnings: string[];
+    beforeEach(() => {
+      pins = {};
+      warnings = [];
+    });
+    async function resolve(split: string) {
+      using hub = await serve(({ url = '' }, response) => {
+        const [, route, revision = '', folder = ''] = /\/(revision|tree)\/([^/?]+)\/?([^?]*)/.exec(url)!;
+        const sha = revision.startsWith('refs') ? Object.keys(commits).at(-1)! : revision;
+        if (commits[sha] === undefined) return void response.writeHead(404).end();
+        const files = Object.entries(commits[sha]).filter(([name]) => name.startsWith(folder));
+        response.end(
+          JSON.stringify(route === 'tree' ? files.map(([path, oid]) => ({ type: 'file', path, oid })) : { sha }),
+        );
+      });
+      const pin = async (name: string, proposed?: string) => (pins[name] ??= proposed);
+      return await datasetResolver(hub.env, pin, (line) => warnings.push(line))(glob(split));
+    }
+    const [first, second] = ['a', 'b'].map((digit) => digit.repeat(40)) as [string, string];
+    const file = 'en/train/0000.parquet';
+
+    it('is found after the Hub has discarded the pinned commit, unless its files have changed', async () => {
+      const original = { [first]: { [file]: '1', 'fr/train/0000.parquet': '2' } };
+      commits = original;
+      await resolve('train');
+      commits = { [second]: { [file]: '1', 'fr/train/0000.parquet': '3' } };
+      assert.deepEqual(await resolve('train'), [`hf://datasets/a/b@${second}/${file}`]);
+      commits = { ...original, [second]: { [file]: '4' } };
+      assert.deepEqual(await resolve('train'), [`hf://datasets/a/b@${first}/${file}`]);
+      delete commits[first];
+      await assert.rejects(resolve('train'), /has replaced its Parquet copy of a\/b.* hf:\/\/datasets\/a\/b\/FILE/);
+    });
+
+    it('has all parts of a split, and says if a split is incomplete', async () => {
+      const folders = ['train-part0', 'train-part1', 'train-party', 'partial-test'];
+      commits = { [first]: Object.fromEntries(folders.map((folder) => [`en/${folder}/0000.parquet`, folder])) };
+      const parts = folders.slice(0, 2).map((folder) => `hf://datasets/a/b@${first}/en/${folder}/0000.parquet`);
+      assert.deepEqual([await resolve('train'), warnings], [parts, []]);
+      await assert.rejects(resolve('test'), /en \(partial-test, train, train-party\).* only the first 5 GB/);
+      await resolve('partial-test');
+      await resolve('train-part1');
+      assert.match(warnings.join('\n'), /partial-test of a\/b holds only the first 5 GB.*\n.*set split: train$/);
+    });
+  });
+
   it('follows any form of a link to the next page, and fails if it cannot', async () => {
     let link = '';
     using hub = await serve(({ url = '' }, response) => {
       const isLast = url.includes('cursor=1');
       response.writeHead(200, isLast ? {} : { link }).end(JSON.stringify([{ type: 'file', path: isLast ? 'b' : 'a' }]));
     });
-    const list = () => new HubClient('dataset', 'a/b', hub.env).listDataset(commit, '', true, assert.fail);
+    const client = new HubClient('dataset', 'a/b', hub.env);
+    const list = async () => (await client.listDataset(commit, '', true, assert.fail)).map(({ name }) => name);
     for (link of [
       '</tree?expand=size,oid&cursor=1>; rel="next"',
       '</tree?cursor=0>; rel=first, </tree?cursor=1>; type="application/json";  REL = "last next"',

@@ -37,9 +37,15 @@ const tree = z.array(
   z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
 );
 const datasetInfo = z.object({ sha: z.string().refine(isCommit) });
-const datasetTree = z.array(z.object({ type: z.string(), path: z.string() }));
+const datasetTree = z.array(z.object({ type: z.string(), path: z.string(), oid: z.string().optional() }));
 /** The Hub has 1,000 entries on a page. */
 const maxPages = 10_000;
+
+export interface DatasetFile {
+  name: string;
+  /** Identifies the content. A mirror may omit it. */
+  oid: string | undefined;
+}
 
 const kinds = {
   model: { urlPrefix: '', errorCode: 'badWeights' },
@@ -97,7 +103,7 @@ export class HubClient {
     folder: string,
     isRecursive: boolean,
     warn: (message: string) => void,
-  ): Promise<string[]> {
+  ): Promise<DatasetFile[]> {
     const path = [this.#apiPath('tree', commit), ...folder.split('/').filter(Boolean).map(encodeURIComponent)].join(
       '/',
     );
@@ -105,7 +111,7 @@ export class HubClient {
       const entries = await allPages(isRecursive ? '?recursive=true' : '', (query) =>
         this.#getWithRetries(path + query, datasetTree, warn),
       );
-      return entries.filter(({ type }) => type === 'file').map((entry) => entry.path);
+      return entries.filter(({ type }) => type === 'file').map(({ path: name, oid }) => ({ name, oid }));
     } catch (error) {
       if (folder !== '' && error instanceof HttpStatusError && error.status === 404) return [];
       throw error;

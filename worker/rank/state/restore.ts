@@ -14,7 +14,7 @@ import type { RunResult } from '../../checkpoint/result.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
 import { formatEpochs } from '../../format.ts';
-import type { PinRevision } from '../../io/hub/revisions.ts';
+import { isCommit, type PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import { hasStoppedEarly } from '../../program/validation/early-stopping.ts';
@@ -225,7 +225,10 @@ export function withEarlier(warnings: readonly Warning[], earlier: readonly Repo
   return [...warnings, ...earlier.filter(({ reason }) => !warnings.some((each) => each.reason === reason))];
 }
 
-/** Maps `owner/name@revision` to a commit hash. Hashes are validated because they become paths in the Hub cache. */
+/**
+ * Maps `owner/name@revision` to a commit hash, and a glob in the Hub's Parquet copy of a dataset to a digest of its
+ * files. Hashes are validated because they become paths in the Hub cache.
+ */
 const commitsSchema = z.record(z.string(), z.string().regex(/^\w{40,64}$/));
 
 /**
@@ -250,7 +253,7 @@ export function openPinnedRevisions(context: Context): PinRevision {
     await storage
       .write(fileOf(own), [Buffer.from(JSON.stringify(commits))])
       .catch(failedTo('record a commit of the Hub', own.directory));
-    context.log.info(`this job uses commit ${commit} for ${revision}`);
+    if (isCommit(commit)) context.log.info(`this job uses commit ${commit} for ${revision}`);
     return commit;
   };
   let last: Promise<string | undefined> = Promise.resolve(undefined);
