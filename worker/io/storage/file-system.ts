@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { constants, type Stats, type StatsFs } from 'node:fs';
-import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
+import { type FileHandle, link, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
 import path from 'node:path';
 import { enforceDeadline, withRetries } from './retry.ts';
 import { type Content, chunksOf, type Entry, type StagedFile, type Storage, type StorageOptions } from './storage.ts';
@@ -13,12 +13,13 @@ export interface SystemCalls {
   mkdir: (path: string) => Promise<unknown>;
   readdir: (path: string) => Promise<string[]>;
   rename: (from: string, to: string) => Promise<void>;
+  link: (from: string, to: string) => Promise<void>;
   unlink: (path: string) => Promise<void>;
   rmdir: (path: string) => Promise<void>;
   statfs: (path: string) => Promise<Pick<StatsFs, 'blocks' | 'bavail' | 'bsize'>>;
 }
 
-export const systemCalls: SystemCalls = { open, lstat, mkdir, readdir, rename, unlink, rmdir, statfs };
+export const systemCalls: SystemCalls = { open, lstat, mkdir, readdir, rename, link, unlink, rmdir, statfs };
 
 const writeFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;
 /** With O_NONBLOCK, opening a named pipe does not wait for a writer. */
@@ -87,6 +88,20 @@ export class FileSystemStorage implements Storage {
     };
   }
 
+  async copy(from: string, to: string): Promise<void> {
+    await this.createDirectory(path.dirname(to));
+    await this.remove(to);
+    try {
+      await this.#timed(this.#calls.link(from, to));
+    } catch (error) {
+      if (codeOf(error) === 'ETIMEDOUT') throw error;
+      // Some volumes, such as SMB shares, have no hard links.
+      const maxBytes = (await this.stat(from))?.bytes ?? 0;
+      return await this.write(to, { maxBytes, chunks: () => this.#chunksIn(from) });
+    }
+    await this.#retry(to, () => this.#syncDirectory(path.dirname(to)));
+  }
+
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
     return this.#retry(file, async () => {
       if (writtenBytes === 0) await this.#makeDirectory(path.dirname(file));
@@ -126,6 +141,15 @@ export class FileSystemStorage implements Storage {
     const { blocks, bavail, bsize } = await this.#call(this.#calls.statfs, directory);
     // Some network file systems report a size of 0. Treat them as unlimited.
     return blocks === 0 ? Infinity : bavail * bsize;
+  }
+
+  async *#chunksIn(file: string): AsyncGenerator<Uint8Array> {
+    const chunk = new Uint8Array(maxCallBytes);
+    for (let offset = 0; ; offset += chunk.length) {
+      const count = await this.read(file, offset, chunk);
+      yield chunk.subarray(0, count);
+      if (count < chunk.length) return;
+    }
   }
 
   async #writeTemporary(file: string, content: Content): Promise<string> {

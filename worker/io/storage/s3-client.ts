@@ -1,4 +1,5 @@
 import type { Agent } from 'node:http';
+import { Readable } from 'node:stream';
 import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
 import { Redactor } from '@hayate/crds/redact.ts';
 import type { NodeHttpHandler } from '@smithy/node-http-handler';
@@ -10,9 +11,15 @@ import { codeOf } from './storage-error.ts';
 interface RequestAttempt {
   s3: S3;
   options: { abortSignal: AbortSignal };
-  /** Adds a timeout to a promise. Use it for the response, and for each chunk of the response body. */
+  /** Limits how long a promise may make no progress. Use it for the response, and for each chunk of its body. */
   timed: <T>(step: Promise<T>) => Promise<T>;
 }
+
+/**
+ * The listener for the bytes that a request transfers. The request's abort signal is the key, because the SDK passes it
+ * through to the HTTP handler.
+ */
+const progressListeners = new WeakMap<object, (bytes: number) => void>();
 
 /** Sends S3 requests with deadlines and retries, and gives their errors a `code`. */
 export class S3Requests {
@@ -35,11 +42,21 @@ export class S3Requests {
   /** Like {@link send}, but `operation` applies the timeout itself, by wrapping each of its steps in `timed`. */
   async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
     const { timeoutMs, onRetry, outlastsOutage, onOutcome } = this.#options;
-    const timed: RequestAttempt['timed'] = (step) => enforceDeadline(step, timeoutMs);
+    // A retry counts as progress only once it gets further than all earlier tries. Otherwise the retries would not end.
+    let furthest = { bytes: 0, atMs: performance.now() };
     const attempt = async () => {
       this.#client ??= createClient(this.#config);
       const s3 = await this.#client;
       const abort = new AbortController();
+      let latest = { bytes: 0, atMs: 0 };
+      progressListeners.set(abort.signal, (bytes) => {
+        latest = { bytes: latest.bytes + bytes, atMs: performance.now() };
+        if (latest.bytes > furthest.bytes) furthest = latest;
+      });
+      const timed: RequestAttempt['timed'] = (step) => {
+        const startMs = performance.now();
+        return enforceDeadline(step, () => timeoutMs() + Math.max(0, latest.atMs - startMs));
+      };
       const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
         const failure = new S3Error(error, this.#hadCredentials);
@@ -53,8 +70,10 @@ export class S3Requests {
       return result;
     };
     return await withRetries(attempt, {
-      shouldRetry: (error, _, elapsedMs) =>
-        (error as S3Error).isTransient && (elapsedMs < timeoutMs() || outlastsOutage?.() === true),
+      shouldRetry: (error) => {
+        const stalledMs = performance.now() - furthest.atMs;
+        return (error as S3Error).isTransient && (stalledMs < timeoutMs() || outlastsOutage?.() === true);
+      },
       onRetry: ({ message }, failures) => {
         if (failures === 1) onRetry?.(`${location} is unavailable (${message}); retrying`);
       },
@@ -114,9 +133,34 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
         handlers.get(agent) ??
         new library.NodeHttpHandler({ ...timeouts, [protocol === 'https:' ? 'httpsAgent' : 'httpAgent']: agent });
       handlers.set(agent, handler);
-      return await handler.handle(request, options);
+      const onBytes = options?.abortSignal && progressListeners.get(options.abortSignal);
+      if (onBytes === undefined || !['PUT', 'POST'].includes(request.method))
+        return await handler.handle(request, options);
+      const isLarge = request.body instanceof Uint8Array && request.body.length > sliceBytes;
+      const body = isLarge ? counted(slicesOf(request.body), onBytes) : request.body;
+      const { response } = await handler.handle(Object.assign(request.clone(), { body }), options);
+      // While S3 completes an upload or a copy, which may take minutes, it sends white space.
+      if (response.statusCode === 200) response.body = counted(response.body, onBytes);
+      return { response };
     },
   };
+}
+
+/** A body is sent in slices of this size, so that its progress shows even on a slow link. */
+const sliceBytes = 128 << 10;
+
+function* slicesOf(body: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < body.length; at += sliceBytes) yield body.subarray(at, at + sliceBytes);
+}
+
+function counted(chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>, onBytes: (bytes: number) => void): Readable {
+  async function* counting() {
+    for await (const chunk of chunks) {
+      onBytes(chunk.length);
+      yield chunk;
+    }
+  }
+  return Readable.from(counting(), { objectMode: false });
 }
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };

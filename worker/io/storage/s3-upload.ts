@@ -22,20 +22,24 @@ export const partLimits: PartLimits = { minPartBytes: 8 << 20, maxParts: 10_000 
  * All parts but the last have one size, because Cloudflare R2 refuses other uploads. An upload holds at most six parts
  * in memory: the first part, the parts in flight, and the next part.
  *
- * The object appears only on `commit`. Until then, an object that is smaller than one part waits in memory.
+ * The object appears only on `commit`.
+ * @param smallFileWaits where an object that is smaller than one part waits until then. On the server it takes two more
+ *   requests, but its commit sends no content.
  */
 export async function stageUpload(
   requests: S3Requests,
   file: string,
   content: Content,
   limits: PartLimits,
+  smallFileWaits: 'inMemory' | 'onServer',
 ): Promise<StagedFile> {
   const object = parseS3(file);
   const partBytes = Math.max(limits.minPartBytes, Math.ceil(maxBytesIn(content) / limits.maxParts));
   const parts = partsOf(content, partBytes);
   try {
     const first = (await parts.next()).value ?? new Uint8Array();
-    if (first.length === partBytes) return await uploadParts(requests, file, first, parts);
+    const isMultipart = first.length === partBytes || (smallFileWaits === 'onServer' && first.length > 0);
+    if (isMultipart) return await uploadParts(requests, file, first, parts);
     const commit = async () => {
       await requests.send(file, (s3, options) => s3.putObject({ ...object, Body: first }, options));
     };
@@ -45,11 +49,37 @@ export async function stageUpload(
   }
 }
 
+/** The server answers a request for a copy only when it is done, so the parts of a copy are limited too. */
+const uploadPartsPerCopiedPart = 16;
+
+/** Copies an object of `bytes` bytes on the server. */
+export async function copyObject(
+  requests: S3Requests,
+  { from, to, bytes }: { from: string; to: string; bytes: number },
+  { minPartBytes, maxParts }: PartLimits,
+): Promise<void> {
+  const { Bucket, Key } = parseS3(from);
+  const CopySource = [Bucket, ...Key.split('/')].map(encodeURIComponent).join('/');
+  const partBytes = Math.max(uploadPartsPerCopiedPart * minPartBytes, Math.ceil(bytes / maxParts));
+  if (bytes <= partBytes) {
+    await requests.send(to, (s3, options) => s3.copyObject({ ...parseS3(to), CopySource }, options));
+    return;
+  }
+  const [first, ...rest] = Array.from({ length: Math.ceil(bytes / partBytes) }, (_, index) => {
+    const lastByte = Math.min(bytes, (index + 1) * partBytes) - 1;
+    return { CopySource, CopySourceRange: `bytes=${index * partBytes}-${lastByte}` };
+  });
+  await (await uploadParts(requests, to, first!, rest)).commit();
+}
+
+/** The bytes of a part, or the range of another object that has them. */
+type Part = Uint8Array | { CopySource: string; CopySourceRange: string };
+
 async function uploadParts(
   requests: S3Requests,
   file: string,
-  first: Uint8Array,
-  rest: AsyncIterable<Uint8Array>,
+  first: Part,
+  rest: Iterable<Part> | AsyncIterable<Part>,
 ): Promise<StagedFile> {
   const object = parseS3(file);
   const Metadata = { write: randomUUID() };
@@ -63,10 +93,14 @@ async function uploadParts(
   });
   const target = { ...object, UploadId: created.UploadId };
   const uploads: Promise<CompletedPart>[] = [];
-  const start = (Body: Uint8Array) => {
+  const start = (content: Part) => {
     const PartNumber = uploads.length + 1;
     const part = requests
-      .send(file, (s3, options) => s3.uploadPart({ ...target, PartNumber, Body }, options))
+      .send<Pick<CompletedPart, 'ETag' | 'ChecksumCRC32'>>(file, async (s3, options) => {
+        if (content instanceof Uint8Array)
+          return await s3.uploadPart({ ...target, PartNumber, Body: content }, options);
+        return (await s3.uploadPartCopy({ ...target, PartNumber, ...content }, options)).CopyPartResult ?? {};
+      })
       .then(({ ETag, ChecksumCRC32 }) => ({ PartNumber, ETag, ...(created.ChecksumAlgorithm && { ChecksumCRC32 }) }));
     // Avoid an unhandled rejection if the part fails before it is awaited.
     part.catch(() => {});

@@ -1,7 +1,7 @@
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { joinLocation, parseS3 } from './location.ts';
 import { S3Requests } from './s3-client.ts';
-import { maxConcurrentRequests, type PartLimits, partLimits, stageUpload } from './s3-upload.ts';
+import { copyObject, maxConcurrentRequests, type PartLimits, partLimits, stageUpload } from './s3-upload.ts';
 import type { Content, Entry, StagedFile, Storage, StorageOptions } from './storage.ts';
 import { codeOf, isAbsent } from './storage-error.ts';
 
@@ -57,11 +57,16 @@ export class S3Storage implements Storage {
   }
 
   async write(file: string, content: Content): Promise<void> {
-    await (await this.stage(file, content)).commit();
+    await (await stageUpload(this.#requests, file, content, this.#limits, 'inMemory')).commit();
   }
 
   stage(file: string, content: Content): Promise<StagedFile> {
-    return stageUpload(this.#requests, file, content, this.#limits);
+    return stageUpload(this.#requests, file, content, this.#limits, 'onServer');
+  }
+
+  async copy(from: string, to: string): Promise<void> {
+    const head = await this.#requests.send(from, (s3, options) => s3.headObject(parseS3(from), options));
+    await copyObject(this.#requests, { from, to, bytes: head.ContentLength ?? 0 }, this.#limits);
   }
 
   extend(file: string, content: Uint8Array): Promise<void> {

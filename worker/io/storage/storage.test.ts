@@ -8,7 +8,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { systemCalls } from './file-system.ts';
+import { FileSystemStorage, systemCalls } from './file-system.ts';
 import { joinLocation } from './location.ts';
 import { S3Storage } from './s3.ts';
 import { S3Error } from './s3-client.ts';
@@ -128,6 +128,16 @@ function storageContract(unfinishedWrites: () => Promise<string[]>, proxy?: () =
     assert.deepEqual([counts, await storage.stat(at('d/f'))], [[1, 0], undefined]);
   });
 
+  it('copies a file, and the copy outlasts a replacement of the original', async () => {
+    const name = 'a b+%20?#é';
+    await storage.write(at(name), text('first'));
+    await storage.write(at('d/copy'), text('stale'));
+    await storage.copy(at(name), at('d/copy'));
+    await storage.write(at(name), text('second'));
+    assert.equal(String(await read('d/copy')), 'first');
+    await assert.rejects(storage.copy(at('none'), at('d/other')), { code: 'ENOENT' });
+  });
+
   it('extends a log', async () => {
     await storage.extend(at('d/log'), Buffer.from('ab'), 0);
     await storage.extend(at('d/log'), Buffer.from('abcd'), 2);
@@ -164,6 +174,13 @@ describe('file system storage', () => {
       streamed(() => text(`try ${++tries}`)),
     );
     assert.deepEqual([String(await read('f')), await storage.list(root)], ['try 2', ['f']]);
+  });
+
+  it('copies the bytes on a volume without hard links', async () => {
+    await storage.write(at('f'), [large]);
+    const link = () => Promise.reject(errno('EPERM'));
+    await new FileSystemStorage({ timeoutMs: () => 30_000 }, { ...systemCalls, link }).copy(at('f'), at('copy'));
+    assert.ok((await read('copy', 0, large.length + 1)).equals(large));
   });
 
   it('times out if fsync hangs', async () => {
@@ -295,6 +312,31 @@ describe('S3 storage @e2e', () => {
       await Promise.all(operations.map((operation) => assert.rejects(operation, { isTransient: true })));
     });
   }
+
+  it('copies a large object in parts, without downloading it', async () => {
+    await storage.write(at('f'), [large]);
+    const downloads = server.proxy.downloads.length;
+    const limits = { ...partLimits, minPartBytes: 384 << 10 };
+    await new S3Storage({ timeoutMs: () => 50_000 }, server.config, limits).copy(at('f'), at('copy'));
+    assert.equal(server.proxy.downloads.length, downloads);
+    assert.ok((await read('copy', 0, large.length + 1)).equals(large));
+  });
+
+  it('has sent even a small staged file before its commit', async () => {
+    const staged = await storage.stage(at('f'), text('new'));
+    server.proxy.fail('unavailable', { matches: /^PUT/ });
+    await staged.commit();
+    assert.equal(String(await read('f')), 'new');
+  });
+
+  it('lets an upload take longer than the timeout while its bytes flow', async () => {
+    const content = Buffer.alloc(60 << 20, 1);
+    const limits = { ...partLimits, minPartBytes: 64 << 20 };
+    using _ = { [Symbol.dispose]: () => (server.proxy.uploadBytesPerSecond = Infinity) };
+    server.proxy.uploadBytesPerSecond = content.length / 8;
+    await new S3Storage({ timeoutMs: () => 5000 }, server.config, limits).write(at('f'), [content]);
+    assert.equal((await storage.stat(at('f')))?.bytes, content.length);
+  });
 
   it('outlasts an outage that is shorter than the timeout', async () => {
     server.proxy.fail('reset');

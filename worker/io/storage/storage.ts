@@ -43,6 +43,11 @@ export interface Storage {
   /** Does the slow part of `write`, and leaves `file` as it is. This lets several files be replaced together. */
   stage(file: string, content: Content): Promise<StagedFile>;
   /**
+   * Creates or replaces `to` with the content of `from`, in the same storage. The bytes stay on the server if possible.
+   * The two files may share their space, so neither must be extended.
+   */
+  copy(from: string, to: string): Promise<void>;
+  /**
    * Appends to a log file. `content` is the whole log, and the file already holds its first `writtenBytes` bytes. A
    * file system writes only the new bytes, but S3 uploads the whole log again. The write is not atomic or durable.
    */
