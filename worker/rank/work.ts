@@ -59,7 +59,7 @@ export async function work(
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
 
     const ownAnswers = config.rank === 0 ? localRank0(attempt) : undefined;
-    const tokens = new JobTokens(attempt);
+    const tokens = new JobTokens(attempt, retained.credentials.privateKey);
     open.defer(() => tokens.close());
     const compiled = build.building.then(() => retained.executables);
     const answer = ownAnswers && answersOf(ownAnswers, tokens, compiled);
@@ -361,7 +361,7 @@ async function exportModel(
 /** The job has its model by now, so a storage that refuses the deletion does not fail it. */
 async function deleteTokens({ telemetry }: Attempt, tokens: JobTokens): Promise<void> {
   await tokens.deleteStored().catch(({ message }: Error) => {
-    const advice = 'The data can be decoded from the tokens, so delete that directory yourself';
+    const advice = 'The tokens are encrypted and no longer needed, so delete that directory to free its space';
     telemetry.warn({ reason: 'TokensNotDeleted', message: `${message}. ${advice}` });
   });
 }

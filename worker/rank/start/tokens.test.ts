@@ -1,6 +1,15 @@
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { entryFiles, writeManifest } from '../../data/files/cache.ts';
@@ -32,21 +41,20 @@ describe("a job's tokens", () => {
     rank0?: JobTokens;
     volume?: string;
     steps?: number;
-    uid?: string;
-    resumeFrom?: string;
+    key?: string;
     storage?: Partial<Storage>;
     onProgress?: () => void;
   }
 
-  function pod({ rank0, volume = 'volume', steps = 1, uid = 'uid', resumeFrom, storage, onProgress }: PodOptions = {}) {
+  function pod({ rank0, volume = 'volume', steps = 1, key = 'key', storage, onProgress }: PodOptions = {}) {
     const uploaded = Promise.withResolvers<string>();
     const warnings: string[] = [];
     const context = {
       config: {
         rank: rank0 === undefined ? 0 : 1,
-        job: { uid, namespace: 'default', name: uid },
+        job: { uid: 'uid', namespace: 'default', name: 'job' },
         training: { steps },
-        checkpoint: { directory: 'checkpoints', resumeFrom },
+        checkpoint: { directory: 'checkpoints' },
       },
       environment: { volume: path.join(root, volume) },
       stopping: new AbortController().signal,
@@ -55,7 +63,7 @@ describe("a job's tokens", () => {
         warn: (line: string) => warnings.push(line),
       },
     } as unknown as Context;
-    const tokens = new JobTokens(context, { ...defaultStorage, freeBytes: async () => Infinity, ...storage });
+    const tokens = new JobTokens(context, key, { ...defaultStorage, freeBytes: async () => Infinity, ...storage });
     const answers = tokens.answers({
       fetchFromRank0: async (range) => Buffer.concat(await Array.fromAsync((await rank0!.read(range)) ?? [])),
       onProgress: onProgress ?? (() => {}),
@@ -119,6 +127,7 @@ describe("a job's tokens", () => {
         readFileSync(stored('rows.bin')).map((byte, at) => byte + Number(at === 7)),
       ),
     'a truncated file': () => truncateSync(stored('tokens.bin'), 999),
+    'no encryption, as release 0.8.0 stored them': () => cpSync(entry, stored(), { recursive: true }),
     'a missing file': () => rmSync(stored('corpus.json')),
   };
   for (const [name, damage] of Object.entries(damages))
@@ -131,7 +140,7 @@ describe("a job's tokens", () => {
       damage();
       const replacement = pod();
       assert.equal(await replacement.fetch(), undefined);
-      assert.match(replacement.warnings.join(), /checksum|truncated/);
+      assert.match(replacement.warnings.join(), /truncated or damaged/);
       await replacement.store();
       assert.equal(await pod().fetch(), stored());
     });
@@ -153,12 +162,19 @@ describe("a job's tokens", () => {
     assert.ok(!existsSync(stored()));
   });
 
-  it('come from the job in checkpoint.resumeFrom', async () => {
+  it("cannot be read from the storage without the job's key, and are then made again", async () => {
+    await fillEntry(33 << 20);
     await pod().store();
-    const job = { uid: 'uid', namespace: 'default', name: 'earlier' };
-    await defaultStorage.write(stored('../../job.json'), [Buffer.from(JSON.stringify(job))]);
-    await defaultStorage.write(stored('../../1/step-1.safetensors'), []);
-    assert.equal(await pod({ uid: 'later', resumeFrom: 'earlier' }).fetch(), stored());
+    for (const name of entryFiles) {
+      const plain = readFileSync(path.join(entry, name));
+      for (const part of [plain.subarray(0, 16), plain.subarray(-16)])
+        assert.ok(!readFileSync(stored(name)).includes(part), name);
+    }
+    assert.equal(await pod().fetch(), stored());
+    const withNewKey = pod({ key: 'another' });
+    assert.equal(await withNewKey.fetch(), undefined);
+    await withNewKey.store();
+    assert.equal(await pod({ key: 'another' }).fetch(), stored());
   });
 
   it('are left to a rank whose dataset rank 0 does not open', async () => {

@@ -14,14 +14,15 @@ import type { Storage } from '../../io/storage/storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import type { TokenRange } from '../../membership/generated/control.ts';
 import type { Context } from '../context.ts';
-import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
+import { checkpointDirectory } from '../state/restore.ts';
+import { seal, sealBytes, tokenKeyOf, unseal } from './token-cipher.ts';
 
 /*
  * Rank 0 tokenizes each dataset once, and uploads the tokens to the job's storage in the background. A manifest file,
  * written last, marks the upload as complete. A restarted rank 0 downloads the tokens. Other pods wait until rank 0 has
  * the tokens, and then read them from the storage or from rank 0. If a pod gets no intact copy, it tokenizes the
- * dataset itself. A failed transfer therefore never ends an attempt. The rows can be decoded from the tokens, so a job
- * deletes its stored tokens when it succeeds.
+ * dataset itself. A failed transfer therefore never ends an attempt. The rows can be decoded from the tokens, so the
+ * stored copy is encrypted with a key that only this job has. A job deletes the copy when it succeeds.
  */
 
 export interface TokenGroup {
@@ -30,7 +31,17 @@ export interface TokenGroup {
   onNotStored: (message: string) => void;
 }
 
-type ReadRange = (name: string, offset: number, bytes: number) => Promise<Uint8Array>;
+type TokenFile = TokenManifest['files'][number];
+
+interface ReadRange {
+  (file: TokenFile, offset: number, bytes: number): Promise<Uint8Array>;
+  /** Set if each range has been verified by its decryption, so that the file's checksum need not be computed. */
+  isAuthenticated?: true;
+}
+
+/** A stored range decrypts only at its own offset, in a file with the content that the manifest describes. */
+const placeOf = (id: string, { name, bytes, crc32 }: TokenFile, offset: number) =>
+  JSON.stringify([id, name, bytes, crc32, offset]);
 
 /** Files are transferred in ranges of this size. The S3 client reads one such range over four parallel connections. */
 const rangeBytes = 32 << 20;
@@ -46,13 +57,16 @@ class DamagedError extends Error {}
 export class JobTokens {
   readonly #context: Context;
   readonly #storage: Storage;
+  readonly #key: Uint8Array;
   /** Maps a tokenized dataset's id to its folder on rank 0. The promise resolves once rank 0 has the tokens. */
   readonly #folders = new Map<string, PromiseWithResolvers<string>>();
   readonly #dataOpened = Promise.withResolvers<undefined>();
   readonly #uploads = new Map<string, Promise<void>>();
   readonly #closed = new AbortController();
 
-  constructor(context: Context, storage = defaultStorage) {
+  /** @param privateKey the job's TLS key */
+  constructor(context: Context, privateKey: string, storage = defaultStorage) {
+    this.#key = tokenKeyOf(privateKey, context.config.job.uid);
     this.#context = context;
     this.#storage = storage;
   }
@@ -125,27 +139,22 @@ export class JobTokens {
     return this.#folders.get(id)!;
   }
 
-  #directoryOf(id: string, job = { directory: checkpointDirectory(this.#context), uid: this.#context.config.job.uid }) {
-    return joinLocation(job.directory, job.uid, 'tokens', id);
+  #directoryOf(id: string): string {
+    return joinLocation(checkpointDirectory(this.#context), this.#context.config.job.uid, 'tokens', id);
   }
 
   async #isCommitted(directory: string): Promise<boolean> {
     return (await this.#storage.stat(joinLocation(directory, manifestName))) !== undefined;
   }
 
-  /** On rank 0: looks for the tokens in this job's directory, and then in the directory of checkpoint.resumeFrom. */
+  /** On rank 0: looks for the tokens in this job's directory. Those of any other job have another key. */
   async #fetchFromStorage(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
-    let directory = this.#directoryOf(id);
-    if (!(await this.#isCommitted(directory))) {
-      const resumed = await findResumedJob(this.#context);
-      if (resumed === undefined) return undefined;
-      directory = this.#directoryOf(id, resumed);
-      if (!(await this.#isCommitted(directory))) return undefined;
-    }
+    const directory = this.#directoryOf(id);
+    if (!(await this.#isCommitted(directory))) return undefined;
     try {
       const manifest = await readJson(joinLocation(directory, manifestName), tokenManifest, this.#storage);
       if (manifest?.id !== id) throw new DamagedError(`${manifestName} is damaged`);
-      await this.#download(manifest, this.#readerOf(directory), folder, group);
+      await this.#download(manifest, this.#storedReader(id), folder, group);
       return directory;
     } catch (error) {
       await this.#withdrawIfDamaged(id, error);
@@ -161,14 +170,16 @@ export class JobTokens {
     const manifest = await this.#manifestOfRank0(id, group);
     if (manifest === undefined) return undefined;
     const directory = this.#directoryOf(id);
-    const fromRank0: ReadRange = (name, offset, bytes) => group.fetchFromRank0({ id, name, offset, bytes });
+    const fromRank0: ReadRange = ({ name }, offset, bytes) => group.fetchFromRank0({ id, name, offset, bytes });
+    const fromStorage = this.#storedReader(id);
     let isStored = false;
     const fromEither: ReadRange = async (...range) => {
       isStored ||= await this.#isCommitted(directory);
-      return await (isStored ? this.#readerOf(directory) : fromRank0)(...range);
+      return await (isStored ? fromStorage : fromRank0)(...range);
     };
     try {
-      await this.#download(manifest, fromEither, folder, group);
+      isStored = await this.#isCommitted(directory);
+      await this.#download(manifest, isStored ? fromStorage : fromEither, folder, group);
       return isStored ? directory : 'rank 0';
     } catch (error) {
       this.#closed.signal.throwIfAborted();
@@ -210,35 +221,59 @@ export class JobTokens {
       throw new Error(`they would take ${formatBytes(totalBytes)}, which is ${share}; use a larger volume`);
     }
     for (const file of files) {
-      const chunks = () => this.#verified(file, this.#readerOf(folder));
-      await this.#storage.write(joinLocation(directory, file.name), { maxBytes: file.bytes, chunks });
+      const maxBytes = file.bytes + Math.ceil(file.bytes / rangeBytes) * sealBytes;
+      const chunks = () => this.#sealed(id, file, folder);
+      await this.#storage.write(joinLocation(directory, file.name), { maxBytes, chunks });
     }
     await this.#storage.write(joinLocation(directory, manifestName), [text]);
     this.#context.log.info(`stored ${formatBytes(totalBytes)} of tokens in ${directory}`);
   }
 
-  /** Returns a reader for `directory`. A missing file reads as empty, so verification reports it as damaged. */
-  #readerOf(directory: string): ReadRange {
-    return async (name, offset, bytes) => {
-      const file = joinLocation(directory, name);
-      const target = new Uint8Array(bytes);
-      const isPresent = offset > 0 || (await this.#storage.stat(file)) !== undefined;
-      return target.subarray(0, isPresent ? await this.#storage.read(file, offset, target) : 0);
+  async *#sealed(id: string, file: TokenFile, folder: string): AsyncGenerator<Uint8Array> {
+    const fromCache: ReadRange = ({ name }, offset, bytes) =>
+      this.#readInto(new Uint8Array(bytes), path.join(folder, name), offset);
+    let offset = 0;
+    for await (const range of this.#verified(file, fromCache)) {
+      yield* seal(this.#key, placeOf(id, file, offset), range);
+      offset += range.length;
+    }
+  }
+
+  /** Returns a reader that decrypts the job's stored tokens, one range after another. It throws DamagedError. */
+  #storedReader(id: string): ReadRange {
+    let buffer = new Uint8Array();
+    const read: ReadRange = async (file, offset, bytes) => {
+      const sealedBytes = bytes + sealBytes;
+      if (buffer.length < sealedBytes) buffer = new Uint8Array(sealedBytes);
+      const location = joinLocation(this.#directoryOf(id), file.name);
+      const sealedOffset = offset + (offset / rangeBytes) * sealBytes;
+      const sealed = await this.#readInto(buffer.subarray(0, sealedBytes), location, sealedOffset);
+      const range = sealed.length < sealedBytes ? undefined : unseal(this.#key, placeOf(id, file, offset), sealed);
+      if (range !== undefined) return range;
+      throw new DamagedError(`${file.name} is missing, truncated or damaged, or has not been encrypted with this key`);
     };
+    return Object.assign(read, { isAuthenticated: true as const });
+  }
+
+  /** Returns the part of `target` that was filled. A missing file reads as empty, so it is reported as damaged. */
+  async #readInto(target: Uint8Array, file: string, offset: number): Promise<Uint8Array> {
+    const isPresent = offset > 0 || (await this.#storage.stat(file)) !== undefined;
+    return target.subarray(0, isPresent ? await this.#storage.read(file, offset, target) : 0);
   }
 
   /** Yields a file in ranges. Throws DamagedError if the file is too short or has the wrong checksum. */
-  async *#verified(file: TokenManifest['files'][number], read: ReadRange, onRange?: () => void) {
+  async *#verified(file: TokenFile, read: ReadRange, onRange?: () => void) {
     let checksum = 0;
     for (let offset = 0; offset < file.bytes; offset += rangeBytes) {
       this.#closed.signal.throwIfAborted();
       const bytes = Math.min(rangeBytes, file.bytes - offset);
-      const range = await read(file.name, offset, bytes);
+      const range = await read(file, offset, bytes);
       if (range.length < bytes) throw new DamagedError(`${file.name} is missing or truncated`);
-      checksum = crc32(range, checksum);
+      if (!read.isAuthenticated) checksum = crc32(range, checksum);
       onRange?.();
       yield range;
     }
-    if (checksum !== file.crc32) throw new DamagedError(`${file.name} does not match its checksum`);
+    if (!read.isAuthenticated && checksum !== file.crc32)
+      throw new DamagedError(`${file.name} does not match its checksum`);
   }
 }
