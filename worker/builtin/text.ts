@@ -141,7 +141,8 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
     const shape = planShape(settings, needed, partsAt, { ...kept, hasSameRows: rows === kept.rows });
     const layouts = corpora.map(({ formats, hasChats }) => ({ formats, hasChats }));
     const own = await program.decide?.(parameters, partsAt(shape.sequenceLength), kept);
-    return { ...own, rows, layouts, ...shape, split, ...(task && { task }) };
+    const sourceDigests = corpora.map(({ checksum, numRows }) => digestOf([checksum, numRows]));
+    return { ...own, rows, sourceDigests, layouts, ...shape, split, ...(task && { task }) };
   }
 
   async function dataset(split: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {

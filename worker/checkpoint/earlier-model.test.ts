@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { finishedModel } from './earlier-model.ts';
+import { keepModel } from './replaced-models.ts';
 
 describe('the model of an earlier job', () => {
   let directory: string;
@@ -38,7 +39,7 @@ describe('the model of an earlier job', () => {
     write('a/1/step-5.safetensors', {});
     await assertRefused(find(), /^job sft has not finished: .* add \{ name: sft \} to spec.dependsOn$/);
     finishJob('a');
-    assert.deepEqual(await find(), { location });
+    assert.deepEqual(await find(), { location, jobUid: 'a' });
   });
 
   it('is not that of an older job while one of the same name runs, unless training has begun', async () => {
@@ -50,7 +51,7 @@ describe('the model of an earlier job', () => {
     assert.deepEqual(await find(), { location });
   });
 
-  it('is that of the very job that was awaited, until a later job of the same name replaces it', async () => {
+  it('is that of the very job that was awaited, unless a later job has replaced it without keeping it', async () => {
     const job = { name: 'dpo', namespace: 'team', uid: 'own' };
     const request = { directory, job, dependencies: [{ name: 'sft', uid: 'a' }], exportsModel: true };
     const findAwaited = () => finishedModel('sft', request, defaultStorage);
@@ -58,9 +59,11 @@ describe('the model of an earlier job', () => {
     finishJob('a');
     for (const file of ['models/team/sft/config.json', 'a/2/result.json']) utimesSync(join(directory, file), 2, 2);
     startJob('b', 3);
-    assert.deepEqual(await findAwaited(), { location });
+    assert.deepEqual(await findAwaited(), { location, jobUid: 'a' });
     write('models/team/sft/config.json', {});
     await assertRefused(findAwaited(), /job sft \(UID a\).* is gone: a later job of that name has replaced it/);
+    await keepModel(directory, { name: 'sft', namespace: 'team', uid: 'a' }, defaultStorage, () => {});
+    assert.deepEqual(await findAwaited(), { location: join(directory, 'a/model'), jobUid: 'a' });
     finishJob('b');
     rmSync(join(directory, 'a'), { recursive: true });
     await assertRefused(findAwaited(), /the result of job sft \(UID a\), which this job has waited for, is gone/);
@@ -83,6 +86,6 @@ describe('the model of an earlier job', () => {
     startJob('a', 1);
     finishJob('a');
     await assertRefused(find('sft', { own: 'sft' }), /would replace the model that it starts from/);
-    assert.deepEqual(await find('sft', { own: 'sft', exportsModel: false }), { location });
+    assert.deepEqual(await find('sft', { own: 'sft', exportsModel: false }), { location, jobUid: 'a' });
   });
 });

@@ -11,16 +11,12 @@ import {
   resultName,
 } from './job-directory.ts';
 import { awaitedUid, earlierJob, goneResultMessage, type JobFile, missingJobMessage } from './jobs.ts';
+import { formerModelsOf, modelDirectory } from './replaced-models.ts';
 import { readFinalReport } from './result.ts';
 
 /** The name in `job:NAME`, or undefined if `source` is a path or URL. */
 export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
-}
-
-/** The folder for a job's exported model. A later job with the same name overwrites the model. */
-export function modelDirectory(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
-  return joinLocation(directory, 'models', namespace, name);
 }
 
 export interface EarlierModelRequest extends Pick<WorkerConfig, 'dependencies'> {
@@ -31,7 +27,10 @@ export interface EarlierModelRequest extends Pick<WorkerConfig, 'dependencies'> 
   exportsModel: boolean;
 }
 
-export type EarlierModel = { location: string } | { problem: string; kind: 'invalid' | 'missing' };
+/** `jobDigest` is the digest of the job's final weights, as its result has it. */
+export type EarlierModel =
+  | { location: string; jobUid?: string; jobDigest?: string }
+  | { problem: string; kind: 'invalid' | 'missing' };
 
 /**
  * Finds the model that job `name` has exported. That is the job that this one has waited for, or else the latest job of
@@ -52,8 +51,7 @@ export async function finishedModel(
   if (name === job.name && exportsModel)
     return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
   const location = modelDirectory(directory, { ...job, name });
-  // If this job already has a checkpoint, do not check that job `name` has finished. Otherwise, this job would fail if
-  // it restarted while job `name` was being run again.
+  // A job that has begun to train needs no finished job, or it would fail if it restarted while job `name` runs again.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
@@ -68,8 +66,12 @@ export async function finishedModel(
     return { kind: 'missing', problem: `job ${name} has finished, but could not export its model; ${advice}` };
   }
   if (result !== undefined) {
+    const origin = { jobUid: uid, ...(result.weightsDigest !== undefined && { jobDigest: result.weightsDigest }) };
+    const kept = (await formerModelsOf(location, storage)).find(({ jobUid }) => jobUid === uid);
+    if (kept !== undefined) return { location: kept.location, ...origin };
+    // A job of release 0.8.0 replaces a model without keeping it.
     const isReplaced = uid !== latest?.uid && (await hasChangedSince(location, result.finishedMs, storage));
-    if (!isReplaced) return { location };
+    if (!isReplaced) return { location, ...origin };
     const problem = `the model of job ${name} (UID ${uid}), which this job has waited for, is gone: a later job of that name has replaced it`;
     return { kind: 'missing', problem: `${problem}; to start from the new model, delete this job and apply it again` };
   }
@@ -89,7 +91,12 @@ export async function resultOf(directory: string, jobUid: string, storage: Stora
     const report = await readFinalReport(attemptPath, storage);
     if (report === undefined) continue;
     const finishedMs = (await modifiedMs(joinLocation(attemptPath, resultName), storage)) ?? 0;
-    return { hasModel: report.model !== undefined, steps: report.steps, finishedMs };
+    return {
+      hasModel: report.model !== undefined,
+      steps: report.steps,
+      weightsDigest: report.weightsDigest,
+      finishedMs,
+    };
   }
   return undefined;
 }
@@ -103,7 +110,8 @@ export function earlierExporter(directory: string, job: JobFile, storage: Storag
 }
 
 async function hasChangedSince(folder: string, sinceMs: number, storage: Storage): Promise<boolean> {
-  const files = await storage.list(folder);
+  // An adapter's config is rewritten when its base model moves.
+  const files = (await storage.list(folder)).filter((file) => file !== 'adapter_config.json');
   const timesMs = await Promise.all(files.map((file) => modifiedMs(joinLocation(folder, file), storage)));
   return timesMs.some((timeMs = 0) => timeMs > sinceMs);
 }

@@ -49,7 +49,7 @@ export async function withFile<T>(
 const maxJsonBytes = 16 << 20;
 
 /** Reads a JSON file; undefined if it is absent or does not match `schema`. Throws StorageError. */
-export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: Storage): Promise<T | undefined> {
+export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: FileAccess): Promise<T | undefined> {
   const text = await withFile(file, storage, async (opened) =>
     opened.bytes > maxJsonBytes ? '' : (await readBytes(opened)).toString('utf8'),
   );

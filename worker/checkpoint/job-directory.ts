@@ -10,7 +10,8 @@ import { removeOrphans } from './shard-files.ts';
  *   job.json                       identifies the job, for users and for resumeFrom
  *   frozen-<digest>.safetensors    frozen weights not found in the base model's files; shared by all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
- *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts), until the job succeeds
+ *   tokens/<id>/                   a text dataset's encrypted tokens (rank/start/tokens.ts), until the job succeeds
+ *   model/                         the exported model, once a later job of the same name has replaced it
  *   report.html                    the training report with the sample completions, which quote the data
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result

@@ -43,8 +43,8 @@ export async function readResult(
 export async function readFinalReport(
   directory: string,
   storage: Storage,
-): Promise<{ model?: string | undefined; steps?: number | undefined } | undefined> {
+): Promise<{ [Field in 'model' | 'steps' | 'weightsDigest']?: FinalReport[Field] | undefined } | undefined> {
   // Parse only these fields, because another version of Hayate may have written the others in another format.
-  const schema = z.object({ final: finalReport.pick({ model: true, steps: true }).partial() });
+  const schema = z.object({ final: finalReport.pick({ model: true, steps: true, weightsDigest: true }).partial() });
   return (await readJson(joinLocation(directory, resultName), schema, storage))?.final;
 }

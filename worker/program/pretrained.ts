@@ -102,6 +102,11 @@ export interface ModelLocation {
   commit?: string | undefined;
   /** The name of the job that exported the folder, if the user wrote `job:NAME`. */
   job?: string | undefined;
+  /** That job's UID, and the digest of its final weights. Checkpoints of 0.8.0 have neither. */
+  jobUid?: string | undefined;
+  jobDigest?: string | undefined;
+  /** `license` and `license_name` of the model's card. The name is set if the id is `other`. */
+  license?: { id: string; name?: string | undefined } | undefined;
 }
 
 /** The LoRA settings of a pretrained adapter that training starts from. The fields follow PEFT's `LoraConfig`. */
@@ -297,6 +302,12 @@ const copiedFiles = [
 /** The subfolder with a tokenizer's named chat templates, such as `tool_use.jinja`. */
 export const templateFolder = 'additional_chat_templates';
 const namedTemplate = new RegExp(String.raw`^${templateFolder}/[^/\\\p{Cc}]+\.jinja$`, 'u');
+
+/**
+ * The files with which a loader begins. They are removed first and written last, so that a folder does not load while
+ * it is incomplete, or has files of two models.
+ */
+export const entryFiles = ['model.json', 'config.json', 'adapter_config.json'];
 
 /** No other subfolder of a model is read. */
 export const copiedFolders = [templateFolder, poolingFolder];

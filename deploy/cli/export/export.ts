@@ -98,7 +98,8 @@ async function exportNewest(
     const options = { dtype, merge, beforeReplacing, onDownload, onProgress, signal, setting: '--output' };
     await exportModel(directory, model, format, options);
   } catch (error) {
-    if (signal.aborted) terminal.writeError(`${job}: interrupted; nothing in ${shown} has changed\n`);
+    if (signal.aborted && error === signal.reason)
+      terminal.writeError(`${job}: interrupted; nothing in ${shown} has changed\n`);
     if (signal.aborted || (await checkpoints.isStored(file).catch(() => true)))
       throw withAdviceOnDamage(error, checkpoints, selector);
     const advice = 'suspend the job or raise checkpoint.keep, and export again';

@@ -16,6 +16,8 @@ export const dataPlanSchema = z
   .object({
     /** A digest of the rows for which the packing was chosen. */
     rows: z.string(),
+    /** A digest of each source's tokens, in the order of `layouts`. An export records them. */
+    sourceDigests: z.array(z.string()),
     /** The layouts of the sources of `data`, followed by those of `validationData`. */
     layouts: z.array(z.object({ formats: z.array(z.string<TextFormat>()), hasChats: z.boolean() })),
     /** The default length is at most this long, unless many rows are longer. */

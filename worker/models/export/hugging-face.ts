@@ -114,7 +114,10 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
     }));
   return [
     ...copies,
-    { name: modelCardName, content: [Buffer.from(modelCard(pretrained, model.history, given))] },
+    {
+      name: modelCardName,
+      content: [Buffer.from(modelCard(pretrained, model.history, { ...given, identity: model.identity }))],
+    },
     ...(await (isAdapter ? adapterFiles : wholeModelFiles)(model, pretrained, options)),
   ];
 }
@@ -206,14 +209,16 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + rename(entry.name) }));
   const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
   const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
-  const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
+  const baseFiles = source?.commit === undefined ? model.identity?.baseFiles : undefined;
+  const located = await model.base?.locate();
+  const moved = located !== model.base?.location && { base_model_name_or_path: located };
   return [
     // The adapter is a single file, because PEFT cannot read shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // Save the base model's config as base_config.json. If the file were named config.json, transformers would mistake
     // the adapter's folder for a full model.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles }, model)),
-    jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
+    jsonFile('adapter_config.json', { ...exportedAdapterConfig(pretrained), ...moved }),
   ];
 }
 

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import type { History } from '../../checkpoint/history.ts';
+import type { JobIdentity } from '../../checkpoint/identity.ts';
 import type { AdapterSource, PretrainedInfo } from '../../program/pretrained.ts';
 import { modelCard } from './model-card.ts';
 
@@ -40,6 +41,23 @@ const history: History = {
 const metadataOf = (card: string) => parse(card.split('---\n')[1]!);
 
 describe('a model card', () => {
+  it('identifies the earlier stage, the data and the license, but no folder', () => {
+    const license = { id: 'other', name: 'research' };
+    const source = { name: '/secret/models/a/sft', job: 'sft', jobUid: 'uid-1', jobDigest: 'abc123', license };
+    const aspects = { dataRows: 'd1', dataFiles: 'unused', validationInputs: 'v1', validationTargets: 'v2' };
+    const identity = { aspects, dataPlan: { sourceDigests: ['s1', 's2'] } } as unknown as JobIdentity;
+    const card = modelCard({ ...pretrained, source }, history, { identity });
+    for (const text of [
+      'license: "other"\nlicense_name: "research"',
+      '| base model | the model of job sft (UID uid-1, weights abc123) |',
+      '| license of the base model | research |',
+      '| digest of each data source | s1, s2 |\n| digest of the training data | d1 |',
+      '| digest of the validation data | v1 v2 |',
+    ])
+      assert.ok(card.includes(text), text);
+    assert.doesNotMatch(card, /\/secret/);
+  });
+
   it('has the base model, the data, the settings and the final metrics', () => {
     const card = modelCard(pretrained, history);
     assert.deepEqual(metadataOf(card), {

@@ -2,6 +2,7 @@ import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
 import type { History } from '../../checkpoint/history.ts';
+import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { formatInteger, formatMetric } from '../../format.ts';
 import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource } from '../../program/pretrained.ts';
 import { isCausal } from '../hugging-face/config.ts';
@@ -48,13 +49,33 @@ function publicSetting(name: string, value: string): string {
   return dataSources(value).map(describe).join(', ');
 }
 
-function describeSource({ name, commit, job }: PretrainedSource): string {
-  if (job !== undefined) return `the model of job ${job}`;
+function describeSource({ name, commit, job, jobUid, jobDigest }: PretrainedSource): string {
+  const facts = [jobUid && `UID ${jobUid}`, jobDigest && `weights ${jobDigest}`].filter(Boolean).join(', ');
+  if (job !== undefined) return facts === '' ? `the model of job ${job}` : `the model of job ${job} (${facts})`;
   return commit === undefined ? fileName(name) : `${name} at commit ${commit}`;
 }
 
+/** The digests by which a resumed job would notice other data. */
+function dataDigests(identity: JobIdentity | undefined): Record<string, string> {
+  const { aspects = {}, dataPlan } = identity ?? {};
+  const digestOf = (dataset: 'data' | 'validation') => {
+    const ofSamples = ['Files', 'Inputs', 'Targets'].map((part) => aspects[dataset + part]);
+    return aspects[`${dataset}Rows`] || ofSamples.filter(Boolean).join(' ');
+  };
+  const digests = {
+    'digest of each data source': dataPlan?.sourceDigests?.join(', ') ?? '',
+    'digest of the training data': digestOf('data'),
+    'digest of the validation data': digestOf('validation'),
+  };
+  return Object.fromEntries(Object.entries(digests).filter(([, digest]) => digest !== ''));
+}
+
 /** Returns a run's base model, adapter and settings as a name-value record. Secrets and file locations are removed. */
-export function publicRecipe(pretrained: PretrainedInfo | undefined, history: History | undefined) {
+export function publicRecipe(
+  pretrained: PretrainedInfo | undefined,
+  history: History | undefined,
+  identity: JobIdentity | undefined,
+) {
   const { source, adapterConfig: adapter } = pretrained ?? {};
   const rank = String(adapter?.['r']);
   const alpha = String(adapter?.['lora_alpha']);
@@ -64,22 +85,30 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
   const settings = Object.entries(recipe).map(([name, value]) => [name, publicSetting(name, value)] as const);
   return new Redactor(process.env).value<Record<string, string>>({
     ...(source && { 'base model': describeSource(source) }),
+    ...(source?.license && { 'license of the base model': source.license.name ?? source.license.id }),
     ...(source?.adapter && { 'initial adapter': describeSource(source.adapter) }),
     ...(adapter && { adapter: `LoRA of rank ${rank}, with alpha ${alpha} and dropout ${dropout}` }),
     ...Object.fromEntries(settings),
+    ...dataDigests(identity),
   });
 }
 
 /** The README.md of an export: its base model, data, settings and final metrics. */
-export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
+export function modelCard(
+  pretrained: PretrainedInfo,
+  history: History | undefined,
+  { merge = false, identity }: { merge?: boolean | undefined; identity?: JobIdentity | undefined } = {},
+): string {
   const isAdapter = exportsAdapter(pretrained) && !merge;
-  const recipe = publicRecipe(pretrained, history);
+  const recipe = publicRecipe(pretrained, history, identity);
   // An adapter may have been trained on top of another job's export rather than on a model from the Hub. Such an
   // adapter does not fit the original Hub model, so omit `base_model` in that case.
   const fitsHubModel = !isAdapter || pretrained.source?.commit !== undefined;
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {
     library_name: isAdapter ? 'peft' : 'transformers',
+    license: pretrained.source?.license?.id,
+    license_name: pretrained.source?.license?.name,
     pipeline_tag: pipelineTag(pretrained),
     base_model: base,
     base_model_relation: base && (isAdapter ? 'adapter' : 'finetune'),

@@ -15,6 +15,7 @@ import {
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
 import {
   copiedFolders,
+  entryFiles,
   exportsAdapter,
   isCopiedFile,
   listModelFolder,
@@ -31,7 +32,7 @@ import {
   isReplaced,
 } from './hugging-face.ts';
 import { pageName, reportPage } from './page/page.ts';
-import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
+import { type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
@@ -105,7 +106,8 @@ export interface WriteOptions extends HuggingFaceOptions {
 }
 
 /**
- * Exports a model, replacing any previous export. That export stays whole until all new files are written.
+ * Exports a model, replacing any previous export. That export stays whole until all new files are written. While
+ * they take its place, the folder lacks its {@link entryFiles}, so a crash never leaves a mix of two models that loads.
  * @throws StorageError, or the reason of `signal`
  */
 export async function writeModel(
@@ -121,7 +123,7 @@ export async function writeModel(
   };
   const listing = Array.fromAsync(formats, (format) => filesOf(model, format, options));
   const listed = (await unlessAborted(listing, signal).catch(fail)).flat();
-  // The weights come first. A crash among the commits then leaves no new tokenizer or model card beside old weights.
+  // The weights come first, because an export can be interrupted only until they are written.
   const files = [...listed.filter(({ bytes }) => bytes), ...listed.filter(({ bytes }) => !bytes)];
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
@@ -134,7 +136,8 @@ export async function writeModel(
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
-  const staged: StagedFile[] = [];
+  const staged = new Map<string, StagedFile>();
+  let isIncomplete = false;
   try {
     await storage.abortWrites(folder).catch(() => {});
     const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
@@ -143,20 +146,26 @@ export async function writeModel(
       const before = doneBytes;
       const report = (_: Uint8Array, end: number) => onProgress?.(before + end, totalBytes);
       const watched = bytes === 0 ? content : withProgress(interruptible(content, signal), report);
-      staged.push(await storage.stage(joinLocation(folder, name), watched));
+      staged.set(name, await storage.stage(joinLocation(folder, name), watched));
       doneBytes += bytes;
     }
-    // Delete the old shard index first. Otherwise a crash could leave a folder that loads as a mix of two models.
-    if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
-    for (const file of staged) await file.commit();
-    for (const name of replaced)
-      if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
+    const isEntry = (name: string) => entryFiles.includes(name);
+    const outdated = [...replaced.filter(isEntry), ...replaced.filter((name) => !isEntry(name) && !written.has(name))];
+    for (const name of outdated) {
+      await storage.remove(joinLocation(folder, name));
+      isIncomplete = true;
+    }
+    const inOrder = [...staged].sort(([a], [b]) => Number(isEntry(a)) - Number(isEntry(b)));
+    for (const [, file] of inOrder) await file.commit();
   } catch (cause) {
-    for (const file of staged) await file.discard();
+    for (const file of staged.values()) await file.discard();
     // Only empty folders are removed.
     for (const subfolder of [...copiedFolders, '.'])
       await storage.removeDirectory(joinLocation(folder, subfolder)).catch(() => {});
-    fail(cause);
+    if (!isIncomplete) fail(cause);
+    const { code, message } = storageError(folder, 'write the model', cause, setting);
+    const advice = 'The folder is incomplete and does not load; to complete it, repeat hayate export with --overwrite';
+    throw new StorageError(code, `${message}. ${advice}`, cause);
   }
 }
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { digestTensors } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
-import type { BaseFile } from '../../checkpoint/identity.ts';
+import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { byteChunks, totalBytes } from '../../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { type Content } from '../../io/storage/storage.ts';
@@ -14,14 +14,16 @@ export interface TrainedModel {
   history?: History | undefined;
   /** The base model's files. Set if they hold the frozen weights, or hold other tensors that must be exported. */
   base?: BaseWeights | undefined;
-  /** The digests of the base model's files, if the job has hashed them. */
-  baseFiles?: readonly BaseFile[] | undefined;
+  /** Has the digests of the job's data and of its base model's files. */
+  identity?: JobIdentity | undefined;
 }
 
 /** The weights that are read from the base model's files because the checkpoint does not store them. */
 export interface BaseWeights {
   /** A folder, an `s3://` URL or a name on the Hub. */
   location: string;
+  /** Returns where the files are now. A job's model leaves `location` when that job runs again. Throws StorageError. */
+  locate: () => Promise<string>;
   /** The frozen weights. Reading a weight calls `open` automatically. */
   tensors: readonly StreamedTensor[];
   /** Finds and verifies the base model's files on the first call, and returns their state dict. Throws StorageError. */

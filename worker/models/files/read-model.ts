@@ -24,10 +24,11 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
-/** Opens the pretrained model that a checkpoint is based on. The checkpoint itself is in `storage`. */
+/** Opens the pretrained model that a checkpoint is based on. The checkpoint itself is `file` in `storage`. */
 export type OpenBase = (
   layout: Pick<Layout, 'identity' | 'referenced'> & { model?: SavedModel | undefined },
   storage: FileAccess,
+  file?: string,
 ) => BaseWeights | undefined;
 
 /**
@@ -35,7 +36,7 @@ export type OpenBase = (
  * from that model, but `openBase` is undefined.
  */
 export function baseOf(file: string, layout: Layout, storage: FileAccess, openBase: OpenBase | undefined) {
-  if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage);
+  if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage, file);
   if (layout.referenced.length === 0) return undefined;
   throw unusable(file, 'its frozen weights are in its base model; use the output of hayate export');
 }
@@ -60,7 +61,7 @@ export async function readModel(file: string, storage: FileAccess, openBase?: Op
     const weights = [...(await weightsOf(file, stored)), ...(base?.tensors ?? [])];
     const tensors = new Map(weights.map((tensor) => [tensor.name, tensor]));
     const frozenNames = new Set(namesOf([...frozen.value, ...layout.value.referenced]));
-    const model = { layers, tensors, frozen: frozenNames, history, base, baseFiles: identity?.baseFiles };
+    const model = { layers, tensors, frozen: frozenNames, history, base, identity };
     return { jobUid, step, model };
   });
   if ('reason' in result) throw unusable(file, result.reason);

@@ -1,19 +1,13 @@
 import { createHash } from 'node:crypto';
-import { realpath } from 'node:fs/promises';
 import { basename, isAbsolute } from 'node:path';
-import type { Transfer } from '@hayate/crds/worker-report.ts';
-import { openFile } from '../../checkpoint/file.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
-import { allTensors, type StateLayout, smallStateBytes } from '../../checkpoint/state-buffer.ts';
-import { drainConcurrently, hashFile, poolFor } from '../../checkpoint/tasks/pool.ts';
+import { allTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
-import { verifiedDigestOf } from '../../io/hub/cache.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
-import type { ReadableFile } from '../../io/storage/readable-file.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { type ModelLocation, originOf, type PretrainedInfo } from '../../program/pretrained.ts';
@@ -22,7 +16,9 @@ import { parseSafetensors } from '../files/read-weights.ts';
 import { type FileTensor, type SourceTensor, type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
 import { converted } from '../files/weight-edits.ts';
 import { modelError } from './config.ts';
+import { digestFiles, type OnProgress, type OpenedFile, openIn } from './file-digests.ts';
 import { matchBaseWeights } from './load-weights.ts';
+import { locateModel } from './locate-model.ts';
 import { copiesTensors } from './state-dict.ts';
 import { fetchFiles, fetchWeights } from './weight-files.ts';
 
@@ -30,8 +26,6 @@ import { fetchFiles, fetchWeights } from './weight-files.ts';
  * A checkpoint omits the weights that can be read from the base model's files, such as the frozen weights. Instead, it
  * records the SHA-256 digest of each file. The digests do not depend on the sharding or on where the files are.
  */
-
-type OnProgress = ((progress: Transfer) => void) | undefined;
 
 /**
  * If less than this fraction of a model is frozen, checkpoints store the frozen weights. Storing so few weights is
@@ -65,51 +59,6 @@ export async function digestBaseFiles(paths: readonly string[], onProgress: OnPr
   return await digestFiles(files, onProgress);
 }
 
-interface OpenedFile extends ReadableFile {
-  path: string;
-  /** Changes whenever the file is written. Undefined if the storage reports no modification time. */
-  version: string | undefined;
-  /** The file's digest, if it was verified during the download from the Hub and the file has not changed since. */
-  sha256: string | undefined;
-}
-
-async function openIn(storages: readonly FileAccess[], path: string): Promise<OpenedFile | undefined> {
-  for (const storage of storages) {
-    // Resolve symbolic links first. The Hugging Face cache consists of links, and `Storage` does not follow them.
-    const target = storage === defaultStorage ? await realpath(path).catch(() => path) : path;
-    const file = await openFile(target, storage);
-    if (!file.ok) continue;
-    const modifiedMs = (await storage.stat(target))?.modifiedMs;
-    const version = modifiedMs ? JSON.stringify([target, file.bytes, modifiedMs]) : undefined;
-    const sha256 = storage === defaultStorage && !isS3(target) ? verifiedDigestOf(target) : undefined;
-    return { ...file, path, version, sha256 };
-  }
-  return undefined;
-}
-
-/** Caches digests by file version, so that no file is hashed again after a restart or for the export. */
-const knownDigests = new Map<string | undefined, string>();
-/** Several files are hashed at once, because one S3 request delivers data too slowly to keep a core busy. */
-const minConcurrentFiles = 4;
-
-async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
-  const digests = new Map(files.map((file) => [file, file.sha256 ?? knownDigests.get(file.version)]));
-  const unknown = files.filter((file) => digests.get(file) === undefined);
-  const totalBytes = unknown.reduce((sum, { bytes }) => sum + bytes, 0);
-  let bytes = 0;
-  const onRead = (count: number) => {
-    bytes += count;
-    if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, kind: 'verification' });
-  };
-  await drainConcurrently(unknown, Math.max(minConcurrentFiles, poolFor(totalBytes).threads), async (queue) => {
-    for (const file of queue) {
-      digests.set(file, await hashFile(file, onRead));
-      if (file.version !== undefined) knownDigests.set(file.version, digests.get(file)!);
-    }
-  });
-  return files.map((file) => ({ name: basename(file.path), sha256: digests.get(file)! }));
-}
-
 export interface BaseOptions {
   /** The current location of the base model. Default: the location that the checkpoint has recorded. */
   location?: ModelLocation | undefined;
@@ -118,15 +67,19 @@ export interface BaseOptions {
 
 /** Returns a function that opens a checkpoint's base model. The files are fetched only when a tensor is first read. */
 export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase {
-  return ({ model, identity, referenced }, storage) => {
+  return ({ model, identity, referenced }, storage, checkpoint) => {
     const pretrained = model!.pretrained!;
     if (referenced.length === 0 && !copiesTensors(pretrained)) return undefined;
-    const { name: place } = location ?? pretrained.source!;
+    const named = location ?? pretrained.source!;
+    const { name: place } = named;
     const files = identity?.baseFiles ?? identity?.copiedFiles;
     // The base model may be on the same volume as the checkpoint, so look for it in the checkpoint's storage first.
     const storages = location === undefined && !isS3(place) ? [storage, defaultStorage] : [defaultStorage];
     const needed = referenced.length > 0 ? "the checkpoint's frozen weights" : 'the weights that the export copies';
-    const open = once(() => openVerified(location ?? pretrained.source!, files, { storages, onProgress, needed }));
+    const locate = once(() => locateModel(named, files, { storages, checkpoint, onProgress }));
+    const open = once(async () =>
+      openVerified({ ...named, name: await locate() }, files, { storages, onProgress, needed }),
+    );
     const match = once(async () => matchBaseWeights(pretrained, { tensors: referenced }, await open()));
     const sourceOf = async ({ name }: TensorSpec) => (await match()).get(name)!;
 
@@ -149,7 +102,7 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
       const floats = async () => ({ ...(await sourceOf(spec)), quantizedAs: undefined });
       return { ...tensor, unquantized: tensorOf({ name: spec.name, shape }, floats, false) };
     });
-    return { location: place, tensors, open };
+    return { location: place, locate, tensors, open };
   };
 }
 

@@ -1,12 +1,16 @@
 import { z } from 'zod';
 import { type EarlierModelRequest, finishedModel, jobIn } from '../../checkpoint/earlier-model.ts';
+import type { Layout } from '../../checkpoint/format.ts';
+import { modelDirectory } from '../../checkpoint/replaced-models.ts';
 import { checksumOf, digestOf, spread } from '../../data/opened-inputs.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { codeOf } from '../../io/storage/storage-error.ts';
-import { isCopiedFile, listModelFolder } from '../../program/pretrained.ts';
+import { isCopiedFile, listModelFolder, type ModelLocation } from '../../program/pretrained.ts';
+import { licenseOf } from './license.ts';
+import { locateModel } from './locate-model.ts';
 import { checkSize, copiedFilesAmong, isWeights, openRepository, type Repository } from './repository.ts';
 
 /*
@@ -24,6 +28,12 @@ export const folderDescription = z.union([
     names: z.array(z.string()),
     weightsBytes: z.number(),
     weightsDigest: z.string(),
+    /** What the model's `source` records besides its location. */
+    origin: z.object({
+      jobUid: z.string().optional(),
+      jobDigest: z.string().optional(),
+      license: z.object({ id: z.string(), name: z.string().optional() }).optional(),
+    }),
     /** The content of each small file, in base64. */
     files: z.record(describedFile, z.string()),
   }),
@@ -36,14 +46,22 @@ export type FolderDescription = z.output<typeof folderDescription>;
  * Reads the small files of a model. Returns errors instead of throwing them, so that all ranks can report them.
  * @param name `job:NAME`, an `s3://` URL or an absolute path
  * @param request undefined outside of a job
+ * @param resumed returns the checkpoint from which the job resumes, if any
  */
-export async function describeFolder(name: string, request?: EarlierModelRequest): Promise<FolderDescription> {
+export async function describeFolder(
+  name: string,
+  request?: EarlierModelRequest,
+  resumed?: () => Promise<Layout | undefined>,
+): Promise<FolderDescription> {
   try {
     const job = jobIn(name);
     if (job === undefined) return await readFolder(name);
     if (request === undefined) return { kind: 'invalid', problem: 'only a TrainingJob can name an earlier job' };
-    const found = await finishedModel(job, request, defaultStorage);
-    return 'location' in found ? await readFolder(found.location) : found;
+    const found =
+      (await trainedOn(job, request, await resumed?.())) ?? (await finishedModel(job, request, defaultStorage));
+    if ('problem' in found) return found;
+    const { location, ...origin } = found;
+    return await readFolder(location, origin);
   } catch (error) {
     const { message, cause } = error as Error;
     if (error instanceof ProgramError && !(error instanceof DataUnavailableError))
@@ -53,7 +71,22 @@ export async function describeFolder(name: string, request?: EarlierModelRequest
   }
 }
 
-async function readFolder(location: string): Promise<FolderDescription> {
+/** If a checkpoint is of a stage that started from `job`, finds that very model, although `job` may have run again. */
+async function trainedOn(job: string, request: EarlierModelRequest, checkpoint: Layout | undefined) {
+  const { source } = checkpoint?.model?.pretrained ?? {};
+  const recorded = [source, source?.adapter].find((each) => each?.job === job);
+  // With resumeFrom, the user may name the job that this one replaces. `finishedModel` refuses that.
+  if (recorded === undefined || job === request.job.name) return undefined;
+  const { jobUid, jobDigest } = recorded;
+  const name = modelDirectory(request.directory, { ...request.job, name: job });
+  const files = recorded === source ? checkpoint!.identity?.baseFiles : undefined;
+  return { location: await locateModel({ name, jobUid }, files, { storages: [defaultStorage] }), jobUid, jobDigest };
+}
+
+async function readFolder(
+  location: string,
+  origin: Pick<ModelLocation, 'jobUid' | 'jobDigest'> = {},
+): Promise<FolderDescription> {
   const { names, fetch } = isS3(location) ? await openBucket(location) : await openRepository(location, undefined, {});
   if (names.length === 0) return { kind: 'missing', problem: `${location} has no files; check its path` };
   const files: Record<string, string> = {};
@@ -67,7 +100,16 @@ async function readFolder(location: string): Promise<FolderDescription> {
   }
   const sizes = await Array.fromAsync(await fetch(names.filter(isWeights)), sizeOf);
   const weightsBytes = sizes.reduce((sum, bytes) => sum + bytes, 0);
-  return { location, names: [...names], weightsBytes, weightsDigest: await digestWeights({ names, fetch }), files };
+  const weightsDigest = await digestWeights({ names, fetch });
+  const license = await licenseOf({ names, fetch });
+  return {
+    location,
+    names: [...names],
+    weightsBytes,
+    weightsDigest,
+    origin: { ...origin, ...(license && { license }) },
+    files,
+  };
 }
 
 async function openBucket(location: string): Promise<Pick<Repository, 'names' | 'fetch'>> {

@@ -25,6 +25,7 @@ import { needsTraining } from './end-token-row.ts';
 import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
 import { packedFile, padTokenIdOf } from './head-files.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
+import { licenseOf } from './license.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
 import { differingSettings, ineffectiveOverrides, withOverrides, withRopeNamesOf } from './overrides.ts';
@@ -130,7 +131,11 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     baseStopTokenIds,
   } = await openFiles(name, options.revision);
   const throwMissing = (file: string): never => {
-    throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
+    const orExport = file === 'config.json' ? ', or repeat an interrupted export with hayate export --overwrite' : '';
+    throw (
+      base.unavailable ??
+      modelError(name, `it has no ${file}; create one with save_pretrained of transformers${orExport}`)
+    );
   };
   await requireReadableFormat(base, withOverrides(json ?? {}, options.config));
   const stated = overriddenConfig(name, json ?? throwMissing('config.json'), options.config);
@@ -406,7 +411,16 @@ async function wholeModelFiles(name: string, base: Repository): Promise<ModelFil
   // If a model has a generation config, transformers generates without the stop tokens of config.json.
   const config = paths.has('generation_config.json') ? {} : textConfig(json ?? {});
   const baseStopTokenIds = statedStopTokenIds(name, paths, config);
-  return { base, source: base.source, json, baseJson: json, paths, baseStopTokenIds };
+  // The description of a folder, which rank 0 has read, already has the license.
+  const license = base.weightsDigest === undefined ? await licenseOf(base) : undefined;
+  return {
+    base,
+    source: { ...base.source, ...(license && { license }) },
+    json,
+    baseJson: json,
+    paths,
+    baseStopTokenIds,
+  };
 }
 
 /** Fetches the `wanted` files that exist, and returns their paths. */

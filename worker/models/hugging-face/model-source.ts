@@ -34,12 +34,12 @@ export async function openModelFiles(name: string, revision?: string): Promise<R
     if (folder.kind === 'unavailable') throw new DataUnavailableError(`${name}: ${folder.problem}`, {});
     throw modelError(name, folder.problem);
   }
-  const { location, files, ...listing } = folder;
+  const { location, origin, files, ...listing } = folder;
   const contents = Object.entries(files).map(([file, base64]) => [file, Buffer.from(base64, 'base64')] as const);
   const local = await storeFiles(new Map(contents));
   const fetch = async (names: readonly string[]) =>
     names.map((file) => local.get(file) ?? joinLocation(location, file));
-  const repository = { ...listing, source: { name: location, ...(job !== undefined && { job }) }, fetch };
+  const repository = { ...listing, source: { name: location, ...(job !== undefined && { job }), ...origin }, fetch };
   described.set(name, repository).set(location, repository);
   return repository;
 }

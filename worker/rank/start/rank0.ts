@@ -23,7 +23,8 @@ export interface Rank0 extends Rank0Questions {
 export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
-  const describe = async (name: string) => JSON.stringify(await describeFolder(name, earlierModelRequest(attempt)));
+  const describe = async (name: string) =>
+    JSON.stringify(await describeFolder(name, earlierModelRequest(attempt), () => resumedLayout(attempt)));
   const dataPlan = Promise.withResolvers<string>();
   const beginDataPlan = async () => {
     const settings = { parameters: digestsOf(config.training.parameters), schedule: config.training };

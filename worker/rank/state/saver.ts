@@ -1,7 +1,7 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import type { FinalReport } from '@hayate/crds/worker-report.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
-import { earlierExporter, modelDirectory } from '../../checkpoint/earlier-model.ts';
+import { earlierExporter, resultOf } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
@@ -17,6 +17,7 @@ import {
 } from '../../checkpoint/job-directory.ts';
 import type { JobFile } from '../../checkpoint/jobs.ts';
 import { checkFreeSpace } from '../../checkpoint/preflight.ts';
+import { keepModel, keptModelDirectory, modelDirectory } from '../../checkpoint/replaced-models.ts';
 import { type RunResult, writeResult } from '../../checkpoint/result.ts';
 import { type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
@@ -33,6 +34,7 @@ import { reportPage } from '../../models/export/page/page.ts';
 import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
+import { entryFiles } from '../../program/pretrained.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Wraps each write of a checkpoint or of the best model, to detect writes that take too long. */
@@ -170,8 +172,11 @@ export class Saver {
     // Name the earlier job by its UID, because its name refers to this job as soon as this job has a checkpoint.
     const earlier = await earlierExporter(directory, job, storage).catch(() => undefined);
     if (earlier !== undefined && earlier.uid === resumedUid) return [];
-    const resumption = earlier === undefined ? '' : `, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
-    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job${resumption}`;
+    const advice =
+      earlier === undefined
+        ? 'to keep it, copy it or rename the job'
+        : `that model then moves to ${keptModelDirectory(directory, earlier.uid)}; to leave it in place, rename the job, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
+    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; ${advice}`;
     return [{ reason: 'ModelReplaced', message }];
   }
 
@@ -234,6 +239,7 @@ export class Saver {
   async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<Exported> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
+    await this.#keepEarlierModel(job, onProgress).catch(failedTo('keep the model of an earlier job', outputPath));
     const { tensors: frozen, referenced = [] } = this.#frozen;
     // Pass the base model's current location. A best model copied from an earlier job may record an outdated location.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
@@ -241,13 +247,17 @@ export class Saver {
     const isInFiles = needsBaseModel || hasShardedWeights({ ...state, frozen });
     const model = isInFiles
       ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
-      : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
+      : {
+          ...trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history),
+          identity: this.#identity,
+        };
     const bestPath = joinLocation(outputPath, 'best');
     // First remove any best/ folder left by an earlier job of the same name, so it never sits next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {
-      await storage
-        .removeDirectory(bestPath, { recursive: true })
-        .catch(failedTo('remove the best model of an earlier job', bestPath));
+      const fail = failedTo('remove the best model of an earlier job', bestPath);
+      const entries = (await storage.list(bestPath).catch(fail)).filter((name) => entryFiles.includes(name));
+      for (const name of entries) await storage.remove(joinLocation(bestPath, name)).catch(fail);
+      await storage.removeDirectory(bestPath, { recursive: true }).catch(fail);
     }
     const best = await findBestModel(this.#options, storage);
     const reporting = (modelsDone: number) => (bytes: number, modelBytes: number) => {
@@ -281,6 +291,18 @@ export class Saver {
 
   #modelPath(job: JobName): string {
     return modelDirectory(this.#options.directory, job);
+  }
+
+  async #keepEarlierModel(job: JobName, onProgress: OnProgress | undefined): Promise<void> {
+    const { directory, jobUid, storage } = this.#options;
+    if ((await storage.list(this.#modelPath(job))).length === 0) return;
+    // If an earlier attempt has finished this job, the folder holds this job's own model.
+    if ((await resultOf(directory, jobUid, storage))?.hasModel) return;
+    const owner = await earlierExporter(directory, { ...job, uid: jobUid }, storage);
+    if (owner === undefined) return;
+    await keepModel(directory, owner, storage, (bytes, totalBytes) => {
+      if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes });
+    });
   }
 
   async #run(): Promise<void> {

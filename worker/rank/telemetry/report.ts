@@ -1,4 +1,5 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
+import { version } from '@hayate/crds/version.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { FinalReport, Network, Straggler, WorkerReport } from '@hayate/crds/worker-report.ts';
@@ -276,7 +277,7 @@ export function sentBytesOf({ agreed, rank, submissions = [] }: Run): SentBytes[
   return agreed === undefined ? [] : sentBytes(agreed.plan, rank, submissions);
 }
 
-export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date): History {
+export function historyOf(run: Run, { job, training, communication }: WorkerConfig, now: Date): History {
   const { program } = training;
   return {
     job: job.name,
@@ -293,7 +294,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
     ...(run.built?.data && { data: run.built.data }),
     ...(run.lowestTrainedHash !== undefined && { lowestTrainedHash: run.lowestTrainedHash }),
-    recipe: recipeOf(training, run.built?.optimizer),
+    recipe: { ...recipeOf(training, run.built?.optimizer), ...lossySettings(communication), 'Hayate version': version },
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),
@@ -346,6 +347,14 @@ function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record
     value === undefined ? [] : [[name, cut(name, shown(value))]],
   );
   return { ...(Object.fromEntries(entries) as Record<string, string>), ...optimizer };
+}
+
+/** The settings of `communication` that change the weights. */
+function lossySettings({ gradientPrecision, quantization }: WorkerConfig['communication']): Record<string, string> {
+  return {
+    ...(gradientPrecision === 'BFloat16' && { 'communication.gradientPrecision': gradientPrecision }),
+    ...(quantization !== undefined && { 'communication.quantization': quantization }),
+  };
 }
 
 export function workerReport(run: Run): WorkerReport {

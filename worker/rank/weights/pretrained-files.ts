@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
-import { modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
+import { modelDirectory } from '../../checkpoint/replaced-models.ts';
 import { HubCache } from '../../io/hub/cache.ts';
 import { readConfined } from '../../io/local-files.ts';
 import { isS3 } from '../../io/storage/location.ts';

@@ -72,8 +72,8 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 `;
 }
 
-function recipeHtml(history: History, { layers: { pretrained } }: TrainedModel): string {
-  return definitionsHtml('recipe', 'Recipe', publicRecipe(pretrained, history));
+function recipeHtml(history: History, { layers: { pretrained }, identity }: TrainedModel): string {
+  return definitionsHtml('recipe', 'Recipe', publicRecipe(pretrained, history, identity));
 }
 
 function techniquesHtml({ schedule, recycling }: History): string {

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict';
+import { cpSync, globSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { version } from '@hayate/crds/version.ts';
+import { fixtures, hayate } from './saved-jobs.ts';
+
+/* In text-jobs/, release 0.8.0 has trained the adapter `stage` on the whole model of `chats`. */
+const saved = path.join(import.meta.dirname, 'text-jobs');
+const root = path.resolve(import.meta.dirname, '../..');
+const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
+
+describe('A stage whose first job runs again', () => {
+  let work: string;
+  const at = (...parts: string[]) => path.join(work, ...parts);
+  const volume = (...parts: string[]) => at('.hayate/volume/checkpoints', ...parts);
+  const uidOf = (name: string) =>
+    globSync(volume('*/job.json'))
+      .map(readJson)
+      .find((job) => job.name === name).uid as string;
+  const baseOf = (folder: string) => realpathSync(readJson(`${folder}/adapter_config.json`).base_model_name_or_path);
+  const weightsIn = (folder: string) => readFileSync(path.join(folder, 'model.safetensors'));
+  const run = (...args: string[]) => hayate(root, work, 'run', ...args);
+  const rerunChats = () => run('chats.yaml', '--set', 'training.parameters.learningRate=0.1');
+  async function exportStage(output: string, flag: string): Promise<string> {
+    await hayate(root, work, 'export', volume(uidOf('stage')), flag, '--output', output);
+    return at(output, uidOf('stage'));
+  }
+  beforeEach(() => {
+    work = realpathSync(mkdtempSync(path.join(tmpdir(), 'hayate-stages-')));
+    for (const name of ['chats.yaml', 'stage.yaml', 'chats.jsonl']) cpSync(path.join(saved, name), at(name));
+    cpSync(path.join(fixtures, 'jobs/base'), at('base'), { recursive: true });
+  });
+  afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+  it('merges as before if 0.8.0 has saved it, and its adapter names the model that it has trained on', async () => {
+    cpSync(path.join(saved, 'checkpoints'), volume(), { recursive: true });
+    const kept = volume(uidOf('chats'), 'model');
+    const trainedOn = weightsIn(volume('models/default/chats'));
+    const merged = weightsIn(await exportStage('before', '--merge'));
+    await rerunChats();
+    assert.ok(!weightsIn(volume('models/default/chats')).equals(trainedOn));
+    assert.ok(weightsIn(await exportStage('after', '--merge')).equals(merged));
+    assert.equal(baseOf(await exportStage('adapter', '--adapter')), kept);
+    assert.ok(weightsIn(kept).equals(trainedOn));
+  });
+
+  it('resumes on the model that it has trained on, and its card says what has made it @slow', async () => {
+    writeFileSync(at('base/README.md'), '---\nlicense: mit\n---\n');
+    await run('chats.yaml');
+    await run('stage.yaml');
+    const first = uidOf('chats');
+    const { weightsDigest } = readJson(volume(first, '1/result.json')).final;
+    await rerunChats();
+    const exported = volume('models/default/stage');
+    assert.equal(baseOf(exported), volume(first, 'model'));
+    const settings = ['checkpoint.resumeFrom=stage', 'training.steps=7', 'communication.gradientPrecision=BFloat16'];
+    await run('stage.yaml', ...settings.flatMap((setting) => ['--set', setting]));
+    assert.equal(baseOf(exported), volume(first, 'model'));
+    const card = readFileSync(path.join(exported, 'README.md'), 'utf8');
+    for (const text of [
+      `job chats (UID ${first}, weights ${weightsDigest})`,
+      `| Hayate version | ${version} |`,
+      '| communication.gradientPrecision | BFloat16 |',
+      'license: "mit"',
+    ])
+      assert.ok(card.includes(text), `${text} is not in\n${card}`);
+    assert.match(card, /\| digest of each data source \| [0-9a-f]{12} \|/);
+    assert.ok(!card.includes(work));
+  });
+});
