@@ -67,7 +67,7 @@ export async function readProgram(
 }
 
 /** Returns the files of a ConfigMap volume. If `items` is set, only the listed keys become files; otherwise all do. */
-function filesOf(
+export function filesOf(
   { items }: Pick<NonNullable<ProgramSpec['configMap']>, 'items'>,
   values: Readonly<Record<string, string>>,
 ): { ok: true; files: ProgramFiles } | { ok: false; message: string } {
