@@ -23,11 +23,19 @@ export function seal(key: Uint8Array, place: string, range: Uint8Array): Uint8Ar
   return [nonce, ciphertext, cipher.getAuthTag()];
 }
 
-/** Returns undefined if the range has been changed, or was sealed with another key or for another place. */
+/** `update` allocates its result. Small results reuse memory that is in the CPU's cache, which is much faster. */
+const sliceBytes = 64 << 10;
+
+/**
+ * Decrypts in place, and returns a view of `sealed`. Returns undefined if the range has been changed, or was sealed with
+ * another key or for another place.
+ */
 export function unseal(key: Uint8Array, place: string, sealed: Uint8Array): Uint8Array | undefined {
   const decipher = createDecipheriv(algorithm, key, sealed.subarray(0, nonceBytes), { authTagLength: tagBytes });
   decipher.setAAD(Buffer.from(place)).setAuthTag(sealed.subarray(-tagBytes));
-  const range = decipher.update(sealed.subarray(nonceBytes, -tagBytes));
+  const range = sealed.subarray(nonceBytes, -tagBytes);
+  for (let at = 0; at < range.length; at += sliceBytes)
+    range.set(decipher.update(range.subarray(at, at + sliceBytes)), at);
   try {
     decipher.final();
     return range;

@@ -239,7 +239,7 @@ export class JobTokens {
     }
   }
 
-  /** Returns a reader that decrypts the job's stored tokens, one range after another. It throws DamagedError. */
+  /** Returns a reader that decrypts the job's stored tokens, into a buffer that it reuses. It throws DamagedError. */
   #storedReader(id: string): ReadRange {
     let buffer = new Uint8Array();
     const read: ReadRange = async (file, offset, bytes) => {
