@@ -104,7 +104,7 @@ describe('the files of a model on the Hub', () => {
     writeFileSync(`${folder}/e/job.json`, JSON.stringify({ uid: 'e', namespace: 'default', name: 'earlier' }));
     const schedule = { globalBatchSize: 1, batchSize: 1, totalUpdates: 9 };
     const identity = { aspects: {}, baseFiles: [], builtin: '', program: [], parameters: {}, schedule };
-    const model = { topology: {}, weights: [], pretrained: { source: { name: 'former/llama', commit } } };
+    const model = { topology: {}, weights: [], pretrained: { source: { name: 'former/llama', commit }, weights: [] } };
     const extras = { identity, referenced, model: model as unknown as SavedModel };
     const chunks = encodeCheckpoint('e', { step: 5, tensors: [] }, [], extras);
     writeFileSync(`${attempt}/${checkpointName(5)}`, Buffer.concat(chunks));
