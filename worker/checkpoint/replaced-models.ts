@@ -96,7 +96,7 @@ const jsonOf = (value: object) => Buffer.from(`${JSON.stringify(value, null, 2)}
 /** Lists a model's files with its {@link entryFiles} last, so that an unfinished copy does not load. */
 async function filesOf(folder: string, part: string, storage: Storage): Promise<{ name: string; bytes: number }[]> {
   const names = await listModelFolder((subfolder) => storage.list(joinLocation(folder, part, subfolder)));
-  const ordered = names.toSorted((a, b) => Number(entryFiles.includes(a)) - Number(entryFiles.includes(b)));
+  const ordered = names.toSorted((a, b) => entryFiles.indexOf(a) - entryFiles.indexOf(b));
   const files = await Array.fromAsync(ordered, async (name) => {
     const entry = await storage.stat(joinLocation(folder, part, name));
     return entry?.kind === 'file' ? [{ name: joinLocation(part, name), bytes: entry.bytes }] : [];

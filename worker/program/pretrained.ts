@@ -304,10 +304,10 @@ export const templateFolder = 'additional_chat_templates';
 const namedTemplate = new RegExp(String.raw`^${templateFolder}/[^/\\\p{Cc}]+\.jinja$`, 'u');
 
 /**
- * The files with which a loader begins. They are removed first and written last, so that a folder does not load while
- * it is incomplete, or has files of two models.
+ * The files with which a loader begins. They are removed first, and written last in this order, so that a folder does
+ * not load while it is incomplete, or has files of two models.
  */
-export const entryFiles = ['model.json', 'config.json', 'adapter_config.json'];
+export const entryFiles = ['model.safetensors.index.json', 'model.json', 'config.json', 'adapter_config.json'];
 
 /** No other subfolder of a model is read. */
 export const copiedFolders = [templateFolder, poolingFolder];

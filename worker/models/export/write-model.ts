@@ -155,7 +155,7 @@ export async function writeModel(
       await storage.remove(joinLocation(folder, name));
       isIncomplete = true;
     }
-    const inOrder = [...staged].sort(([a], [b]) => Number(isEntry(a)) - Number(isEntry(b)));
+    const inOrder = [...staged].sort(([a], [b]) => entryFiles.indexOf(a) - entryFiles.indexOf(b));
     for (const [, file] of inOrder) await file.commit();
   } catch (cause) {
     for (const file of staged.values()) await file.discard();
