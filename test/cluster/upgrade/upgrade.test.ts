@@ -21,7 +21,7 @@ describe('an upgrade from the previous release, and a rollback @long @linux', ()
     const unmet = unmetRequirements(([program = '', ...args]) => spawnSync(program, args).status === 0);
     if (unmet.length > 0) return skipTest(this, unmet.join('\n'));
     const hasHistory = spawnSync('git', ['cat-file', '-e', previous], { cwd: root }).status === 0;
-    assert.ok(hasHistory, 'the clone lacks the previous release; run git fetch --unshallow');
+    if (!hasHistory) return skipTest(this, 'the clone lacks the previous release; run git fetch --unshallow');
     using checkout = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-previous-'));
     // Its release runs with this checkout's packages, and installs its own into the images.
     const copy = 'cp -alT "$0/node_modules" node_modules || cp -aT "$0/node_modules" node_modules';
