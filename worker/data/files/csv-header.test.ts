@@ -63,6 +63,11 @@ describe('a table as a spreadsheet saves it', () => {
     assert.deepEqual(await read('text,label\na,b\n"Text","Label"\n'), [{ text: 'a', label: 'b' }]);
   });
 
+  it('leaves out a repeated header with other spaces around its names', async () => {
+    assert.deepEqual(await read('text,label\na,b\ntext, label \n'), [{ text: 'a', label: 'b' }]);
+    assert.deepEqual(await read('text, label\na,b\ntext,label\n'), [{ text: 'a', label: 'b' }]);
+  });
+
   it('ignores the case only if nothing matches exactly', async () => {
     assert.deepEqual(await read('Text,text,label\na,b,c\n'), [{ Text: 'a', text: 'b', label: 'c' }]);
   });

@@ -253,7 +253,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
         throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
       const cells = /[\x80-\xff]/.test(text) ? raw.map(decodeCell) : raw;
       if (header === undefined) {
-        const names = raw.map((name) => `"?${RegExp.escape(name)}"?`).join(separator);
+        const names = raw.map(namePattern).join(separator);
         if (raw.length > 1) repeatedHeader = new RegExp(`^(\xef\xbb\xbf)?${names}$`, 'i');
         header = columnNames(cells, ignoresCase ? columns : []);
         emptyRow = Object.fromEntries(header.map((name) => [name, '']));
@@ -281,6 +281,13 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       if (row !== undefined) yield row;
     }
   }
+}
+
+/** Matches a name of the header with any spaces and quotes around it. */
+function namePattern(cell: string): string {
+  // The cell has one character per byte, so `trim` could take the last byte of a letter for a no-break space.
+  const name = /[^ ](.*[^ ])?/s.exec(cell)?.[0];
+  return name === undefined ? '[ "]*' : `[ "]*${RegExp.escape(name)}[ "]*`;
 }
 
 /** Returns a function that replaces a column's decimal comma in a row. It throws if the column also has `1.250`. */
