@@ -58,7 +58,12 @@ const usualDelayMs = 10_000;
  * If only some workers get scheduled, the job releases its nodes `startupSeconds` after the first worker was scheduled.
  * This also ends a deadlock if a workload that the operator cannot see is waiting for those nodes.
  */
-export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
+export function checkStartup(
+  observed: Observed,
+  job: Job,
+  members: readonly Member[],
+  hasOtherImage: boolean,
+): Startup {
   const { attempt = 0, recovery, attemptStartTime } = observed.status;
   const size = job.spec.workers.replicas;
   const seconds = job.spec.limits.startupSeconds;
@@ -87,7 +92,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   if (outage && hasTrained(observed.status)) return waiting(outage);
   const progressMs = Date.parse(preparationOf(observed, !outage)?.time ?? '') || 0;
   const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, progressMs));
-  if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members, outage?.message) };
+  if (leftMs <= 0)
+    return { kind: 'timedOut', termination: startupTimeout(observed, job, members, hasOtherImage, outage?.message) };
   if (outage) return waiting(outage, leftMs);
   const hasRunAll = members.every(({ pod }) => hasRun(pod));
   const workerActivity = describeSlowest(observed.preparation) ?? 'the workers run, and have not begun to train';
@@ -201,9 +207,16 @@ const unreadyAdvice =
 /**
  * Attributes a startup timeout to the worker that held up the start. If that worker's container cannot start and the
  * job has never trained, the manifest is probably wrong. The job then fails, so that retries do not occupy nodes.
+ * @param hasOtherImage whether the job has the image of another operator, which its next attempt may leave
  * @param outage a worker's error message about a service that does not answer
  */
-function startupTimeout(observed: Observed, job: Job, members: readonly Member[], outage?: string): Termination {
+function startupTimeout(
+  observed: Observed,
+  job: Job,
+  members: readonly Member[],
+  hasOtherImage: boolean,
+  outage?: string,
+): Termination {
   const { status, nowMs } = observed;
   const compilation = compilationOf(observed);
   const advice = compilation ? `compilation stalled at ${compilation}; raise the limit` : unreadyAdvice;
@@ -216,7 +229,7 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   const slowest = describeSlowest(observed.preparation);
   const details = [slowest, problem].filter((each) => each !== undefined).join('; ');
   const message = details === '' ? late : `${late}: ${details}`;
-  if (stuck !== undefined && !hasTrained(status) && startupSeconds >= minImagePullSeconds)
+  if (stuck !== undefined && !hasTrained(status) && !hasOtherImage && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
   if (state.kind !== 'waiting') {

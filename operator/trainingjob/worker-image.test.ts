@@ -147,6 +147,13 @@ describe("A job's worker image", () => {
     assert.deepEqual(pods(cluster), ['vgg-w0-a2 w-gpu:1', 'vgg-w1-a2 w-gpu:1']);
   });
 
+  it('keeps its version, and follows a change of the device, after a rollback', () => {
+    const cluster = startedBy(runningCluster(), 1);
+    cluster.services.replace([]);
+    suspendAndResume(cluster, { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' } });
+    assert.deepEqual(pods(cluster), [`vgg-w0-a2 w-gpu:${minorsAway(1)}`, `vgg-w1-a2 w-gpu:${minorsAway(1)}`]);
+  });
+
   it('yields to an image in the template, however old the job is', () => {
     const cluster = startedBy(runningCluster(ownTemplate), -2, false);
     kill(cluster);
@@ -246,6 +253,22 @@ describe("A job's worker image", () => {
       suspendAndResume(cluster);
       assert.deepEqual(pods(cluster), [`vgg-w0-a3 ${ownImage}`, `vgg-w1-a3 ${ownImage}`]);
     });
+
+    for (const distance of [-1, 1])
+      it(`gives way to the operator's if the job has never trained, ${distance} minor versions away`, () => {
+        const cluster = new SimulatedCluster();
+        cluster.reconcile();
+        startedBy(cluster, distance);
+        const state = { waiting: { reason: 'ImagePullBackOff' } };
+        for (const name of cluster.podNames) {
+          cluster.schedule(name);
+          cluster.change(name, { containerStatuses: [{ name: 'worker', ready: false, state }] });
+        }
+        cluster.reconcile();
+        cluster.nowMs += 901_000;
+        completeRestart(cluster);
+        assert.deepEqual(pods(cluster), [`vgg-w0-a2 ${ownImage}`, `vgg-w1-a2 ${ownImage}`]);
+      });
 
     it('comes with other advice after a rollback, and with none if the operator has the same image', () => {
       assert.match(messageFor(startedBy(runningCluster(), 1)), /does not move to the older w:1/);

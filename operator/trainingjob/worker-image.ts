@@ -7,7 +7,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { compatibilityWith, isNewer, isVersion, version } from '@hayate/crds/version.ts';
 import type { Pod } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
-import { isBetweenAttempts, isTrue, normal } from './conditions.ts';
+import { hasTrained, isBetweenAttempts, isTrue, normal } from './conditions.ts';
 import type { PlanSettings } from './decision.ts';
 import { type Job, workerContainer } from './desired/labels.ts';
 import { settingsOf } from './spec-change.ts';
@@ -81,6 +81,11 @@ export function isImageTooFar(status: TrainingJobStatus, job: Job): boolean {
   return recorded !== undefined && !hasOwnImage(job) && compatibilityWith(recorded.workerVersion) === 'incompatible';
 }
 
+/** Whether the job could not start another attempt under this operator. */
+export function isImageTooNew(status: TrainingJobStatus, job: Job): boolean {
+  return isImageTooFar(status, job) && isNewer(status.workerVersion!, version);
+}
+
 export function describeSkew({ workerVersion }: TrainingJobStatus): string {
   return `the job's image is Hayate ${workerVersion}, more than one minor version from the operator's ${version}`;
 }
@@ -90,9 +95,21 @@ export function imageForAttempt(status: TrainingJobStatus, job: Job, settings: P
   const recorded = recordedIn(status);
   // A job that has one of the operator's own images may need the other one, if its spec now asks for another device.
   const isDefault = [settings.workerImage, settings.gpuWorkerImage].includes(recorded?.workerImage);
-  if (recorded === undefined || isDefault) return defaultImage(job, settings);
-  if (!isImageTooFar(status, job)) return recorded;
-  return isNewer(recorded.workerVersion, version) ? undefined : defaultImage(job, settings);
+  // Such a job has no checkpoint that needs its image, and that image may be what kept it from starting.
+  const hasNeverStarted = !hasTrained(status) && status.failures?.[0]?.reason === 'StartupTimeout';
+  if (recorded === undefined || isDefault || hasNeverStarted) return defaultImage(job, settings);
+  if (!isImageTooFar(status, job)) return forDevice(recorded, job, settings);
+  return isImageTooNew(status, job) ? undefined : defaultImage(job, settings);
+}
+
+/** Returns the image with the same tag for the device that the spec asks for now. */
+function forDevice(recorded: WorkerImage, job: Job, settings: PlanSettings): WorkerImage {
+  const repositoryOf = (image: string) => image.replace(/:[\w.-]+$/, '');
+  const repository = repositoryOf(recorded.workerImage);
+  const isOurs = [settings.workerImage, settings.gpuWorkerImage].some((own) => own && repositoryOf(own) === repository);
+  if (!isOurs) return recorded;
+  const tag = recorded.workerImage.slice(repository.length);
+  return { ...recorded, workerImage: repositoryOf(defaultImage(job, settings).workerImage) + tag };
 }
 
 /** The image of the current attempt. An image in the template takes precedence. */

@@ -25,6 +25,7 @@ import type { Job } from '../desired/labels.ts';
 import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { restart, waitForNextAttempt } from '../status/end-attempt.ts';
+import { isImageTooNew } from '../worker-image.ts';
 import { decideSize, minPatienceMs, type SizeChange } from './decide.ts';
 import { exclusionAfter, nodeCapacityOf, type QueueOffer, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
@@ -56,7 +57,9 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
   if (endsAttempt || isFinished(plan.status)) return plan;
 
-  if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
+  // A job that cannot start again must not stop in order to grow.
+  const mustNotGrow = decision.state === 'Spare' && isImageTooNew(observed.status, job);
+  if (decision.state === 'Steady' || mustNotGrow) return report(endStandbyPause(observed, plan));
   // Name the timer after the target size, so that the delay restarts only if the target size or the state changes.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const elapsedMs = -observed.timeLeft(timer, 0);

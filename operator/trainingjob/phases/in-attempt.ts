@@ -45,12 +45,16 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   if (status.workers !== undefined && status.workers.desired !== size)
     return restartUncounted(observed, job, 'Scaled', `workers.replicas is now ${size}; restarting all workers`);
 
-  const group = groupOf(observed, job, adviceToMove(status, job, settings));
+  const imageAdvice = adviceToMove(status, job, settings);
+  const group = groupOf(observed, job, imageAdvice);
   const refusal = settings.hasSharedVolume ? undefined : refuseWithoutStorage(observed, job, group.members);
   if (refusal !== undefined) return refusal;
 
   const allReady = group.members.length === size && group.members.every(readinessAmong(group.members, observed));
-  const startup = isTrue(status, 'Running') || allReady ? undefined : checkStartup(observed, job, group.members);
+  const startup =
+    isTrue(status, 'Running') || allReady
+      ? undefined
+      : checkStartup(observed, job, group.members, imageAdvice !== undefined);
   const endings = endingsOf(observed, job, group, startup);
   const due = endings.find(({ leftMs }) => leftMs <= 0);
   if (due !== undefined) return due.plan();
