@@ -14,6 +14,8 @@ export interface WeightMatch {
   missing: readonly string[];
   /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
   missingFrozen: readonly string[];
+  /** The subset of `missing` that is frozen, and whose values are as the program means them. */
+  keptFrozen?: readonly string[];
   unused: readonly string[];
   /** The weights in `matched` that come from a Hugging Face base model and are not changed by a LoRA adapter. */
   ofBaseModel?: readonly string[];
@@ -71,7 +73,7 @@ export function matchWeights(
     result,
   );
   rejectOtherGates(sources, rules);
-  return { ...result, missingFrozen: [] };
+  return { ...result, missingFrozen: [], keptFrozen: missingFrozen };
 }
 
 const givenNameOf = (tensor: SourceTensor) => ('givenName' in tensor ? tensor.givenName : undefined);
@@ -129,13 +131,14 @@ export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): b
 }
 
 export function matchMessages(fit: WeightMatch, source: string): string[] {
-  const { matched, missing, missingFrozen, unused, notes = [], origin = source } = fit;
+  const { matched, missing, missingFrozen, keptFrozen = [], unused, notes = [], origin = source } = fit;
   const total = matched.length + missing.length;
-  const learning = missing.filter((name) => !missingFrozen.includes(name));
+  const learning = missing.filter((name) => !missingFrozen.includes(name) && !keptFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
     `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(origin)}`,
     ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
+    ...(keptFrozen.length === 0 ? [] : [`frozen as the program has initialized them: ${listNames(keptFrozen)}`]),
     ...(missingFrozen.length === 0
       ? []
       : [
