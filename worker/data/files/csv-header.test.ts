@@ -55,6 +55,23 @@ describe('a table as a spreadsheet saves it', () => {
     await assert.rejects(read('text;label\na;1.250\nb;799,5\n'), /has 799,5 and 1.250, whose point may separate/);
   });
 
+  it('is refused if the only separators in a column may stand for thousands', async () => {
+    await assert.rejects(read('text;label\na;814\nb;1.110\n'), /has 814 and 1.110, whose point may separate/);
+    await assert.rejects(read('text;label\na;1,110\nb;814\n'), /has 814 and 1,110, whose comma may separate/);
+    const labelsOf = async (cells: string[]) =>
+      (await read(`text;label\n${cells.map((cell) => `a;${cell}\n`).join('')}`)).map(
+        (row) => (row as { label: string }).label,
+      );
+    assert.deepEqual(await labelsOf(['814', '1,115', '2,5']), ['814', '1.115', '2.5']);
+    assert.deepEqual(await labelsOf(['814,000', '1,110']), ['814.000', '1.110']);
+    assert.deepEqual(await labelsOf(['4', '1,125']), ['4', '1.125']);
+  });
+
+  it('is refused if its header repeats in another order', async () => {
+    await assert.rejects(read('text,label\na,b\nlabel,text\nb,a\n'), /line 3.*in another order/);
+    assert.deepEqual(await read('text,label\nlabel,label\n'), [{ text: 'label', label: 'label' }]);
+  });
+
   it('takes no row for the header because one of its cells names a column', async () => {
     assert.deepEqual(await read('question,type\nq,text\n', 'a.csv', ['text']), [{ question: 'q', type: 'text' }]);
   });

@@ -64,3 +64,25 @@ export async function findHeader(
   const { line = 1, separator = ',' } = exact ?? folded ?? widest[0] ?? {};
   return { line, separator, ignoresCase: exact === undefined };
 }
+
+/** Recognizes a later line that repeats the header, whose cells are `names`. */
+export function headerPatterns(names: readonly string[], separator: string) {
+  const patterns = names.map(namePattern);
+  const lineOf = (pattern: string) => new RegExp(`^(\xef\xbb\xbf)?${pattern}$`, 'i');
+  const anyName = `(?:${[...new Set(patterns)].join('|')})`;
+  const onlyNames = lineOf(`${anyName}(?:${separator}${anyName}){${names.length - 1}}`);
+  const withName = patterns.map(
+    (pattern) => new RegExp(`(^(\xef\xbb\xbf)?|${separator})${pattern}(${separator}|$)`, 'i'),
+  );
+  return {
+    repeated: lineOf(patterns.join(separator)),
+    inAnyOrder: (line: string) => onlyNames.test(line) && withName.every((name) => name.test(line)),
+  };
+}
+
+/** Matches a name of the header with any spaces and quotes around it. */
+function namePattern(cell: string): string {
+  // The cell has one character per byte, so `trim` could take the last byte of a letter for a no-break space.
+  const name = /[^ ](.*[^ ])?/s.exec(cell)?.[0];
+  return name === undefined ? '[ "]*' : `[ "]*${RegExp.escape(name)}[ "]*`;
+}

@@ -5,8 +5,9 @@ import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from './block-reader.ts';
-import { findHeader } from './csv-header.ts';
+import { findHeader, headerPatterns } from './csv-header.ts';
 import { type CsvRecord, cellsOf, csvRecords } from './csv-records.ts';
+import { decimalCommas } from './decimal-commas.ts';
 import type { DataFile } from './files.ts';
 import { float, fromJson } from './python-values.ts';
 
@@ -228,15 +229,18 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
   await using start = await peek(stream, csvHeadBytes);
   const { line: headerLine, separator, ignoresCase } = await findHeader(start.head, isTsv, neededColumns);
   const converters = (separator === ';' ? numberColumns : []).map((name) => decimalCommas(file, name));
-  let repeatedHeader: RegExp | undefined;
+  let headers: ReturnType<typeof headerPatterns> | undefined;
   let isIgnored: boolean[] = [];
   let header: string[] | undefined;
   let emptyRow: Record<string, string> = {};
   const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
     if (firstLine < headerLine) return undefined;
     // Files that were joined with cat repeat their header, and their byte order mark.
-    if (text !== undefined && repeatedHeader?.test(text)) return undefined;
     const position = `line ${firstLine}`;
+    if (text !== undefined && headers?.inAnyOrder(text)) {
+      if (headers.repeated.test(text)) return undefined;
+      throw unskippable(file, position, 'the header repeats with its columns in another order; split the file there');
+    }
     if (text === undefined)
       throw unskippable(file, position, `a quote is not closed, or the document exceeds ${maxRowBytes >> 20} MiB`);
     const raw = cellsOf(text, isIgnored, separator);
@@ -253,8 +257,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
         throw new Error(`the row has ${raw.length} cells, but the header has ${header.length}`);
       const cells = /[\x80-\xff]/.test(text) ? raw.map(decodeCell) : raw;
       if (header === undefined) {
-        const names = raw.map(namePattern).join(separator);
-        if (raw.length > 1) repeatedHeader = new RegExp(`^(\xef\xbb\xbf)?${names}$`, 'i');
+        if (raw.length > 1) headers = headerPatterns(raw, separator);
         header = columnNames(cells, ignoresCase ? columns : []);
         emptyRow = Object.fromEntries(header.map((name) => [name, '']));
         isIgnored = header.map((name) => ignoresOtherCells && !columns.includes(name));
@@ -263,7 +266,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       // Copying an object is several times faster than building one key by key.
       const value = { ...emptyRow };
       for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
-      for (const convert of converters) convert(value);
+      for (const { convert } of converters) convert(value);
       return { file, position, value, bytes: text.length + 1, isCsv: true };
     } catch (error) {
       if (error instanceof ProgramError) throw error;
@@ -281,30 +284,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       if (row !== undefined) yield row;
     }
   }
-}
-
-/** Matches a name of the header with any spaces and quotes around it. */
-function namePattern(cell: string): string {
-  // The cell has one character per byte, so `trim` could take the last byte of a letter for a no-break space.
-  const name = /[^ ](.*[^ ])?/s.exec(cell)?.[0];
-  return name === undefined ? '[ "]*' : `[ "]*${RegExp.escape(name)}[ "]*`;
-}
-
-/** Returns a function that replaces a column's decimal comma in a row. It throws if the column also has `1.250`. */
-function decimalCommas(file: string, column: string): (row: Record<string, string>) => void {
-  let withComma: string | undefined;
-  let withPoint: string | undefined;
-  return (row) => {
-    const cell = row[column]?.trim() ?? '';
-    if (/^[-+]?[1-9]\d{0,2}\.\d{3}$/.test(cell)) withPoint = cell;
-    if (/^[-+]?\d+,\d+(e[-+]?\d+)?$/i.test(cell)) row[column] = (withComma = cell).replace(',', '.');
-    if (withComma === undefined || withPoint === undefined) return;
-    const problem = `column ${column} of ${file} has ${withComma} and ${withPoint}, whose point may separate thousands or decimals`;
-    throw new ProgramError(
-      'badData',
-      `${problem}; save the numbers with one decimal separator, and none for thousands`,
-    );
-  };
+  for (const { finish } of converters) finish();
 }
 
 /** Reads at least `bytes` ahead, if the stream has as many. `all` yields the whole stream. */
