@@ -11,7 +11,7 @@ describe("A model card's license", () => {
   });
 
   it('is never guessed from another key or from the text', () => {
-    for (const text of [card('license:\ntags: []'), card('tags: []'), 'license: mit\n'])
+    for (const text of [card('license:\ntags: []'), card('license: null'), card('tags: []'), 'license: mit\n'])
       assert.equal(licenseIn(text), undefined, text);
   });
 });

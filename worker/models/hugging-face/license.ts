@@ -11,7 +11,9 @@ const maxMetadataBytes = 256 << 10;
 export function licenseIn(card: string): License | undefined {
   const [, metadata = ''] = /^\uFEFF?\s*---\r?\n(.*?)^---/ms.exec(card) ?? [];
   const valueOf = (key: string) =>
-    new RegExp(String.raw`^${key}:[\s["'-]{0,40}(\w[\w.+-]{0,99})["']?[ \t]*(?:[,\]#]|$)`, 'm').exec(metadata)?.[1];
+    new RegExp(String.raw`^${key}:[\s["'-]{0,40}(?!null\b)(\w[\w.+-]{0,99})["']?[ \t]*(?:[,\]#]|$)`, 'm').exec(
+      metadata,
+    )?.[1];
   const id = valueOf('license');
   const name = valueOf('license_name');
   return id === undefined ? undefined : { id, ...(name !== undefined && { name }) };
