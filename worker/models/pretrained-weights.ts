@@ -4,7 +4,12 @@ import { ProgramError } from '../errors/program-error.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
-import { type ModelLocation, type PretrainedSource, quantizedMatrices } from '../program/pretrained.ts';
+import {
+  describeJobModel,
+  type ModelLocation,
+  type PretrainedSource,
+  quantizedMatrices,
+} from '../program/pretrained.ts';
 import { matchWeights, type WeightMatch } from './files/initial-weights.ts';
 import { matchQuantized } from './files/quantized-weights.ts';
 import { readWeights } from './files/read-weights.ts';
@@ -48,11 +53,12 @@ export async function matchPretrainedWeights(
     return { ...(await matchInitialWeights(pretrained, layout)), origin: describeOrigin(pretrained.source) };
   const quantized = quantizedMatrices(pretrained);
   const job = jobIn(source);
-  const location = job === undefined ? source : await exportedWeights(job, context.earlier);
-  const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
+  const exported = job === undefined ? undefined : await exportedWeights(job, context.earlier);
+  const file = await readWeights(exported?.path ?? source, context.program, baseOpener({ onProgress: onDownload }));
   // Checkpoints store a quantized matrix as a 1-D tensor. So if a stored tensor is 1-D, do not quantize it again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
-  return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file, loading));
+  const match = matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file, loading));
+  return { ...match, earlierModel: exported?.description };
 }
 
 function describeOrigin({ adapter, ...base }: PretrainedSource): string {
@@ -60,13 +66,17 @@ function describeOrigin({ adapter, ...base }: PretrainedSource): string {
   return adapter === undefined ? nameOf(base) : `${nameOf(base)} and the adapter of ${nameOf(adapter)}`;
 }
 
-/** Returns the path of the weights that the earlier job `name` exported. Throws ProgramError if there are none. */
-async function exportedWeights(name: string, request: EarlierModelRequest): Promise<string> {
+/** Finds the weights that the earlier job `name` exported. Throws ProgramError if there are none. */
+async function exportedWeights(
+  name: string,
+  request: EarlierModelRequest,
+): Promise<{ path: string; description: string }> {
   const refusal = (why: string) => new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
   const found = await finishedModel(name, request, defaultStorage);
   if ('problem' in found) throw refusal(found.problem);
   const files = await defaultStorage.list(found.location);
   if (files.includes('config.json') || files.includes('adapter_config.json'))
     throw refusal(`that job has exported a Hugging Face model; load it with fromPretrained('job:${name}')`);
-  return joinLocation(found.location, 'model.safetensors');
+  const description = describeJobModel({ ...found, job: name });
+  return { path: joinLocation(found.location, 'model.safetensors'), description };
 }

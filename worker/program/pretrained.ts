@@ -109,6 +109,12 @@ export interface ModelLocation {
   license?: { id: string; name?: string | undefined } | undefined;
 }
 
+/** How an export's record names the model of an earlier job. */
+export function describeJobModel({ job, jobUid, jobDigest }: Omit<ModelLocation, 'name'>): string {
+  const facts = [jobUid && `UID ${jobUid}`, jobDigest && `weights ${jobDigest}`].filter(Boolean).join(', ');
+  return facts === '' ? `the model of job ${job}` : `the model of job ${job} (${facts})`;
+}
+
 /** The LoRA settings of a pretrained adapter that training starts from. The fields follow PEFT's `LoraConfig`. */
 export interface InitialAdapter {
   rank: number;

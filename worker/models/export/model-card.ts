@@ -4,7 +4,13 @@ import { z } from 'zod';
 import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { formatInteger, formatMetric } from '../../format.ts';
-import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource } from '../../program/pretrained.ts';
+import {
+  describeJobModel,
+  exportsAdapter,
+  hubBaseOf,
+  type PretrainedInfo,
+  type PretrainedSource,
+} from '../../program/pretrained.ts';
 import { isCausal } from '../hugging-face/config.ts';
 import { hasOwnGenerationConfig, isClassifier } from './adapter-limits.ts';
 import { scoringSection } from './scoring-snippet.ts';
@@ -49,9 +55,8 @@ function publicSetting(name: string, value: string): string {
   return dataSources(value).map(describe).join(', ');
 }
 
-function describeSource({ name, commit, job, jobUid, jobDigest }: PretrainedSource): string {
-  const facts = [jobUid && `UID ${jobUid}`, jobDigest && `weights ${jobDigest}`].filter(Boolean).join(', ');
-  if (job !== undefined) return facts === '' ? `the model of job ${job}` : `the model of job ${job} (${facts})`;
+function describeSource({ name, commit, ...origin }: PretrainedSource): string {
+  if (origin.job !== undefined) return describeJobModel(origin);
   return commit === undefined ? fileName(name) : `${name} at commit ${commit}`;
 }
 

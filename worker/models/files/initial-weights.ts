@@ -21,6 +21,8 @@ export interface WeightMatch {
   ofBaseModel?: readonly string[];
   /** How messages to the user refer to the source of the weights. Defaults to the source's location. */
   origin?: string;
+  /** Identifies the earlier job's model for the export's record, if `initialWeights` is `job:NAME`. */
+  earlierModel?: string | undefined;
   notes?: readonly string[];
 }
 
@@ -118,7 +120,7 @@ function rejectOtherGates(sources: ReadonlyMap<string, SourceTensor>, { withDefa
   );
 }
 
-export interface MatchSummary {
+export interface MatchSummary extends Pick<WeightMatch, 'earlierModel'> {
   messages: readonly string[];
   isPoor: boolean;
   /** Frozen weights that are not read yet. They are later copied from the base model's files straight to the device. */

@@ -65,7 +65,7 @@ export async function initialize(
   }
   await initializeState(initializers, state, fit.matched);
   const messages = [...matchMessages(fit, source), ...describeLora(model)];
-  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, referenced };
+  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, referenced, earlierModel: fit.earlierModel };
   return { kind: 'initialized', match };
 }
 

@@ -105,6 +105,8 @@ export interface Run {
   weightsDigest?: string;
   exported?: Pick<FinalReport, 'model' | 'privatePage'>;
   initialWeights?: MatchSummary;
+  /** The earlier job's model from which step 0 began, also if this attempt has resumed a checkpoint. */
+  earlierModel?: string | undefined;
   /** Set if an earlier attempt already finished training. That attempt's result is then reported unchanged. */
   outcome?: RunResult;
 }
@@ -277,6 +279,8 @@ export function sentBytesOf({ agreed, rank, submissions = [] }: Run): SentBytes[
   return agreed === undefined ? [] : sentBytes(agreed.plan, rank, submissions);
 }
 
+export const earlierModelFact = 'initial weights';
+
 export function historyOf(run: Run, { job, training, communication }: WorkerConfig, now: Date): History {
   const { program } = training;
   return {
@@ -294,7 +298,12 @@ export function historyOf(run: Run, { job, training, communication }: WorkerConf
     ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
     ...(run.built?.data && { data: run.built.data }),
     ...(run.lowestTrainedHash !== undefined && { lowestTrainedHash: run.lowestTrainedHash }),
-    recipe: { ...recipeOf(training, run.built?.optimizer), ...lossySettings(communication), 'Hayate version': version },
+    recipe: {
+      ...(run.earlierModel !== undefined && { [earlierModelFact]: run.earlierModel }),
+      ...recipeOf(training, run.built?.optimizer),
+      ...lossySettings(communication),
+      'Hayate version': version,
+    },
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),

@@ -57,6 +57,7 @@ import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
   finalReport,
+  earlierModelFact,
   historyOf,
   type Run,
   remainingSeconds,
@@ -306,6 +307,7 @@ export class Telemetry {
       resumedFrom,
       earlierCheckpoint,
       firstJobUid,
+      earlierModel: initialWeights?.earlierModel ?? history?.recipe?.[earlierModelFact],
       resizes: resizesAfter(history, step, this.#run.worldSize),
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
       ...(built.split && {
