@@ -7,6 +7,8 @@ import { fixtures, hayate } from './saved-jobs.ts';
 
 /* In text-jobs/, release 0.8.0 has trained the adapter `stage` on the whole model of `chats`. */
 const saved = path.join(import.meta.dirname, 'text-jobs');
+/* In replaced-models/, 0.9.0 has run `chats`, `stage` and `chats` again. It has merged `stage` before that last run. */
+const replaced = path.join(import.meta.dirname, 'replaced-models');
 const root = path.resolve(import.meta.dirname, '../..');
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
 
@@ -43,6 +45,36 @@ describe('A stage whose first job runs again', () => {
     assert.ok(weightsIn(await exportStage('after', '--merge')).equals(merged));
     assert.equal(baseOf(await exportStage('adapter', '--adapter')), kept);
     assert.ok(weightsIn(kept).equals(trainedOn));
+  });
+
+  it('merges with the kept model in saved files, and never takes the new model once that is deleted', async () => {
+    cpSync(path.join(replaced, 'checkpoints'), volume(), { recursive: true });
+    const [first] = readJson(volume('replaced/default/chats.json')).jobUids as [string];
+    assert.ok(!weightsIn(volume('models/default/chats')).equals(weightsIn(volume(first, 'model'))));
+    assert.ok(weightsIn(await exportStage('merged', '--merge')).equals(weightsIn(path.join(replaced, 'merged'))));
+    assert.equal(baseOf(await exportStage('adapter', '--adapter')), volume(first, 'model'));
+
+    rmSync(volume(first), { recursive: true });
+    const orphan = readJson(path.join(await exportStage('orphan', '--adapter'), 'adapter_config.json'));
+    assert.equal(orphan.base_model_name_or_path, volume(first, 'model'));
+    await assert.rejects(exportStage('failed', '--merge'), new RegExp(`${first}/model, but its file \\S+ is missing`));
+  });
+
+  it('names that job in its report if it is a program with initialWeights, also after a resume @slow', async () => {
+    for (const name of ['plain.yaml', 'plain.js', 'samples.js']) cpSync(path.join(fixtures, 'jobs', name), at(name));
+    const next = `import program from './plain.js';\nexport default { ...program, initialWeights: 'job:plain' };\n`;
+    writeFileSync(at('next.js'), next);
+    writeFileSync(at('next.yaml'), readFileSync(at('plain.yaml'), 'utf8').replaceAll('plain', 'next'));
+    await run('plain.yaml');
+    const first = uidOf('plain');
+    const { weightsDigest } = readJson(volume(first, '1/result.json')).final;
+    const fact = `the model of job plain (UID ${first}, weights ${weightsDigest})`;
+    const report = () => readFileSync(volume('models/default/next/index.html'), 'utf8');
+    await run('next.yaml');
+    assert.ok(report().includes(fact));
+    await run('plain.yaml', '--set', 'training.seed=7');
+    await run('next.yaml', '--set', 'checkpoint.resumeFrom=next', '--set', 'training.epochs=2');
+    assert.ok(report().includes(fact));
   });
 
   it('resumes on the model that it has trained on, and its card says what has made it @slow', async () => {

@@ -68,7 +68,7 @@ export async function finishedModel(
   if (result !== undefined) {
     const origin = { jobUid: uid, ...(result.weightsDigest !== undefined && { jobDigest: result.weightsDigest }) };
     const kept = (await formerModelsOf(location, storage)).find(({ jobUid }) => jobUid === uid);
-    if (kept !== undefined) return { location: kept.location, ...origin };
+    if (kept?.isDeleted === false) return { location: kept.location, ...origin };
     // A job of release 0.8.0 replaces a model without keeping it.
     const isReplaced = uid !== latest?.uid && (await hasChangedSince(location, result.finishedMs, storage));
     if (!isReplaced) return { location, ...origin };

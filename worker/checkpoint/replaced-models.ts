@@ -44,9 +44,11 @@ async function replacedUids(directory: string, job: JobName, storage: FileAccess
 export interface KeptModel {
   jobUid: string;
   location: string;
+  /** Whether the user has deleted the job's directory, and the model with it. */
+  isDeleted: boolean;
 }
 
-/** The models that `folder` has held before, newest first, unless their job's directory is gone. Throws StorageError. */
+/** The models that `folder` has held before, newest first. Throws StorageError. */
 export async function formerModelsOf(folder: string, storage: FileAccess): Promise<KeptModel[]> {
   const parsed = parseModelDirectory(folder);
   if (parsed === undefined) return [];
@@ -55,7 +57,7 @@ export async function formerModelsOf(folder: string, storage: FileAccess): Promi
   for (const jobUid of await replacedUids(directory, parsed, storage)) {
     const jobFile = joinLocation(jobDirectory({ directory, jobUid }), jobFileName);
     const location = joinLocation(keptModelDirectory(directory, jobUid), subfolder);
-    if ((await storage.stat(jobFile)) !== undefined) kept.unshift({ jobUid, location });
+    kept.unshift({ jobUid, location, isDeleted: (await storage.stat(jobFile)) === undefined });
   }
   return kept;
 }

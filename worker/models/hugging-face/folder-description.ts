@@ -80,7 +80,10 @@ async function trainedOn(job: string, request: EarlierModelRequest, checkpoint: 
   const { jobUid, jobDigest } = recorded;
   const name = modelDirectory(request.directory, { ...request.job, name: job });
   const files = recorded === source ? checkpoint!.identity?.baseFiles : undefined;
-  return { location: await locateModel({ name, jobUid }, files, { storages: [defaultStorage] }), jobUid, jobDigest };
+  const located = await locateModel({ name, jobUid }, files, { storages: [defaultStorage] });
+  // If that model has been deleted, the comparison with the checkpoint refuses the latest one, and says what to do.
+  const isDeleted = (await defaultStorage.list(located)).length === 0;
+  return { location: isDeleted ? name : located, jobUid, jobDigest };
 }
 
 async function readFolder(

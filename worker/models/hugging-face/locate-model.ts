@@ -17,8 +17,9 @@ interface Search {
 
 /**
  * Returns where a model is now, which differs from `name` if it is the export of a job that has run again since. If the
- * model is found nowhere, returns `name`, and leaves the error to whoever reads it.
- * @param files the digests of its weights. They decide if the job's UID is unknown.
+ * model is found nowhere, returns the last place where it is known to have been, and leaves the error to whoever reads
+ * it. So an adapter never names the model that has replaced its base.
+ * @param files the digests of its weights. They decide if the job's UID is unknown, or its directory is gone.
  * @throws StorageError
  */
 export async function locateModel(
@@ -56,13 +57,14 @@ async function findIn(
 ): Promise<string | undefined> {
   const former = await formerModelsOf(folder, storage);
   const ofJob = former.find((kept) => kept.jobUid === jobUid);
-  if (ofJob !== undefined) return ofJob.location;
-  if (jobUid !== undefined || files === undefined || former.length === 0)
-    return (await storage.stat(joinLocation(folder, 'config.json'))) && folder;
-  for (const candidate of [folder, ...former.map(({ location }) => location)]) {
+  if (ofJob?.isDeleted === false) return ofJob.location;
+  const kept = former.filter(({ isDeleted }) => !isDeleted);
+  const mayBeReplaced = jobUid === undefined ? kept.length > 0 : ofJob !== undefined;
+  if (!mayBeReplaced || files === undefined) return (await storage.stat(joinLocation(folder, 'config.json'))) && folder;
+  for (const candidate of [folder, ...kept.map(({ location }) => location)]) {
     const opened = await Array.fromAsync(files, ({ name }) => openIn([storage], joinLocation(candidate, name)));
     const isWhole = opened.every((file) => file !== undefined);
     if (isWhole && baseFileChange(files, await digestFiles(opened, onProgress)) === undefined) return candidate;
   }
-  return undefined;
+  return ofJob?.location;
 }
