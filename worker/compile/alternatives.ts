@@ -11,7 +11,7 @@ import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
 import { maxForwardSegments } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
-import { longestSequence, sequenceLengthOf, withSequenceLength } from './longest-sequence.ts';
+import { fitsUnpacked, longestSequence, sequenceLengthOf, withParameters } from './longest-sequence.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
 import { workingShards } from './planned-sharding.ts';
 import type { Planner } from './planner.ts';
@@ -167,7 +167,12 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     const savedBytes = activationBytes / 2 + (isQuantized ? 0 : (2 * frozen) / shards);
     remedies.push({ advice: 'set training.precision: BFloat16', savedBytes });
   }
-  const lengthAdvice = await shorterLengthAdvice(planner, smallest);
+  // If compiling has shown that the estimate is too low, expect the same with other parameters.
+  const estimated = await planner.search.choose(machine.deviceBytes);
+  const budgetBytes = machine.deviceBytes * Math.min(1, estimated.deviceBytes / deviceBytes);
+  if (await fitsUnpacked(planner, estimated, budgetBytes))
+    remedies.push({ advice: 'set packing: false', savedBytes: liveBytes });
+  const lengthAdvice = await shorterLengthAdvice(planner, estimated, budgetBytes);
   if (lengthAdvice !== undefined) remedies.push({ advice: lengthAdvice, savedBytes: liveBytes });
   else if (sequenceLengthOf(planner) !== undefined)
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
@@ -183,11 +188,11 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
 }
 
 /** Names the longest `sequenceLength` that fits. Undefined if none is found. */
-async function shorterLengthAdvice(planner: Planner, refused: Candidate): Promise<string | undefined> {
-  const { search, machine } = planner;
-  // If compiling has shown that the estimate is too low, expect the same of the shorter samples.
-  const estimated = await search.choose(machine.deviceBytes);
-  const budgetBytes = machine.deviceBytes * Math.min(1, estimated.deviceBytes / refused.deviceBytes);
+async function shorterLengthAdvice(
+  planner: Planner,
+  estimated: Candidate,
+  budgetBytes: number,
+): Promise<string | undefined> {
   const fitting = await longestFittingLength(planner, budgetBytes);
   if (fitting !== undefined)
     return `set sequenceLength: ${fitting.sequenceLength}, which cuts ${formatCount(fitting.cutRows, 'row')}`;
@@ -199,7 +204,7 @@ async function shorterLengthAdvice(planner: Planner, refused: Candidate): Promis
 async function longestFittingLength(planner: Planner, budgetBytes: number): Promise<ShorterLength | undefined> {
   const lengths = planner.request.example?.shorterLengths ?? [];
   const fits = async ({ sequenceLength }: ShorterLength) => {
-    const shorter = await withSequenceLength(planner, sequenceLength);
+    const shorter = await withParameters(planner, { sequenceLength });
     return canRun(await shorter.search.choose(budgetBytes), { ...shorter.machine, deviceBytes: budgetBytes });
   };
   let fitting = -1;

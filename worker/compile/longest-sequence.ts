@@ -1,5 +1,6 @@
-import type { Candidate } from './budget/estimate.ts';
+import { type Candidate, canRun } from './budget/estimate.ts';
 import { withAllocatorMargin } from './budget/peak.ts';
+import { queryBlockCountOf } from './chunks/split-attention.ts';
 import { Planner } from './planner.ts';
 import { stepWork } from './step-work.ts';
 
@@ -16,11 +17,30 @@ export function sequenceLengthOf({ traces }: Planner): number | undefined {
   return stepWork(traces.training.graph, undefined, 'float32', 1 / traces.samples).tokens;
 }
 
-/** Traces the job with another `sequenceLength` among its parameters. */
-export async function withSequenceLength({ request, target }: Planner, sequenceLength: number): Promise<Planner> {
-  const parameters = { ...(request.parameters as object), sequenceLength };
+/** Traces the job with some of its parameters changed. */
+export async function withParameters({ request, target }: Planner, changes: object): Promise<Planner> {
+  const parameters = { ...(request.parameters as object), ...changes };
   const targets = await request.program.exampleTargets?.({ parameters, batchSize: request.batchSize });
   return await Planner.trace({ ...request, parameters, example: targets && { x: {}, ...targets } }, target);
+}
+
+/** A search takes long, so it runs only if the job's own strategy exceeds the budget by at most this factor. */
+const maxUnpackedExcess = 1.5;
+
+const hasPackedRows = ({ traces }: Planner) => queryBlockCountOf(traces.training.graph) !== undefined;
+
+/**
+ * Whether a job that packs its rows would fit with `packing: false`.
+ * @param smallest the plan with the least memory of the packed job
+ */
+export async function fitsUnpacked(planner: Planner, smallest: Candidate, budgetBytes: number): Promise<boolean> {
+  if (!hasPackedRows(planner)) return false;
+  // A program may refuse the parameter, or ignore it.
+  const unpacked = await withParameters(planner, { packing: false }).catch(() => undefined);
+  if (unpacked === undefined || hasPackedRows(unpacked)) return false;
+  const alike = await unpacked.search.estimate({ ...smallest.strategy, queryBlocks: 1 });
+  if (alike === undefined || alike.deviceBytes > maxUnpackedExcess * budgetBytes) return false;
+  return canRun(await unpacked.search.choose(budgetBytes), { ...unpacked.machine, deviceBytes: budgetBytes });
 }
 
 /**
@@ -63,7 +83,7 @@ const minExponent = 0.25;
 /** Estimates the same strategy at another length, which is much faster than a search. */
 async function estimateAt(planner: Planner, length: number, { strategy }: Candidate) {
   // A program may refuse any length. The job's refusal is then still the error to show.
-  const shorter = await withSequenceLength(planner, length).catch(() => undefined);
+  const shorter = await withParameters(planner, { sequenceLength: length }).catch(() => undefined);
   if (shorter === undefined || sequenceLengthOf(shorter) === sequenceLengthOf(planner)) return undefined;
   const space = shorter.search.spaces.find(({ sharding }) => sharding.includes(strategy.sharding))!;
   const capped = (name: 'lossChunks' | 'rowChunks') => Math.min(strategy[name], space[name].at(-1)!);

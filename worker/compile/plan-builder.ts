@@ -124,9 +124,7 @@ export class PlanBuilder {
     const { compiler } = this.target;
     const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
     const options = { ...this.request, ...strategy, recycling, forwardSegments: depth * strategy.forwardSegments };
-    return compiler
-      ? segmentedStep(graph, optimizer, options, compiler.settings)
-      : eagerStep(graph, optimizer, options);
+    return compiler ? segmentedStep(graph, optimizer, options, compiler) : eagerStep(graph, optimizer, options);
   }
 
   /** Orders the nodes of the validation graph, which runs one micro-batch at a time. Undefined without validation. */

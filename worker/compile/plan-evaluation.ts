@@ -1,4 +1,4 @@
-import type { EngineSettings } from '../engine/engine.ts';
+import type { Compiler } from '../engine/engine.ts';
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
@@ -54,11 +54,7 @@ export function orderEvaluation(
 ): OrderedEvaluation {
   const chunked = chunkLoss(captured, lossChunks) ?? captured;
   const { graph, actions, idle, borrowed }: SegmentedInference = compiler
-    ? segmentInference(
-        chunked,
-        { ...outlineOptions(chunked, compiler.settings), rowChunks, headGroups, queryBlocks },
-        gathers,
-      )
+    ? segmentInference(chunked, { ...outlineOptions(chunked, compiler), rowChunks, headGroups, queryBlocks }, gathers)
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
@@ -84,8 +80,13 @@ export function orderEvaluation(
   return { graph, plan };
 }
 
-function outlineOptions(graph: Graph, { device, precision }: EngineSettings): OutlineOptions {
-  return { device, precision, recycling: true, forwardSegments: defaultForwardSegments(graph, device, false) };
+function outlineOptions(
+  graph: Graph,
+  { settings, computeCapability }: Pick<Compiler, 'settings' | 'computeCapability'>,
+): OutlineOptions {
+  const { device, precision, deterministic } = settings;
+  const forwardSegments = defaultForwardSegments(graph, device, false);
+  return { device, precision, computeCapability, deterministic, recycling: true, forwardSegments };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

@@ -2,7 +2,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { QuantizedBits } from '../engine/block-quantization.ts';
-import type { EngineSettings } from '../engine/engine.ts';
+import type { Compiler } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
 import type { Graph, Node } from '../graph/graph.ts';
@@ -111,8 +111,9 @@ export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
   options: StepOptions,
-  { device, precision }: EngineSettings,
+  { settings, computeCapability }: Pick<Compiler, 'settings' | 'computeCapability'>,
 ): OrderedStep {
+  const { device, precision, deterministic } = settings;
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
   const { rowChunks, headGroups, queryBlocks, replay, gradientType = 'f32', quantizedBits } = options;
@@ -133,6 +134,8 @@ export function segmentedStep(
     optimizer,
     device,
     precision,
+    computeCapability,
+    deterministic,
     recycling,
     forwardSegments,
     recomputation,

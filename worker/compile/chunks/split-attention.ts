@@ -1,5 +1,7 @@
+import { type AttentionShapes, type AttentionTarget, chooseAttention } from '../../engine/attention-choice.ts';
 import { type ChunkedAttrs, chunkRunsOf, chunkedKernel, chunkIndexType } from '../../engine/chunked.ts';
 import type { Computation, TensorType } from '../../engine/computation.ts';
+import { mapInputs } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { Graph } from '../../graph/graph.ts';
 
@@ -18,8 +20,9 @@ const outputNames: Readonly<Record<string, readonly string[]>> = {
 /** A GPU needs about this many queries in a block to stay busy. The search tries smaller blocks last. */
 const usualBlockQueries = 4096;
 const minQueryBlocks = 8;
-/** cuDNN has crashed on a mask with more than 2³¹ elements (openxla/xla#36454). */
-const maxMaskElements = 2 ** 30;
+/** cuDNN has crashed on a mask with more elements than this, counted over all samples (openxla/xla#36454). */
+const maxMaskElements = 2 ** 31;
+const maxBlockElements = maxMaskElements / 2;
 
 const attentionsOf = ({ nodes }: Graph) => nodes.filter(({ kernel }) => kernel === 'Attention');
 const isPacked = ({ inputs }: Pick<Call, 'inputs'>) => 'positions' in inputs && !('mask' in inputs);
@@ -34,7 +37,7 @@ export function queryBlockCountOf(graph: Graph): number | undefined {
   const packed = attentionsOf(graph).find(isPacked);
   if (packed === undefined) return undefined;
   const length = graph.values[packed.inputs['q'] as number]!.shape[1]!;
-  return Math.ceil(Math.max(minQueryBlocks, length / usualBlockQueries, length ** 2 / maxMaskElements));
+  return Math.ceil(Math.max(minQueryBlocks, length / usualBlockQueries, length ** 2 / maxBlockElements));
 }
 
 /**
@@ -44,13 +47,33 @@ export function queryBlockCountOf(graph: Graph): number | undefined {
  * - Packed rows are kept apart by a mask of queries × keys, and a block of queries needs only its own part of the mask.
  *   cuDNN then also computes the scores that a causal mask hides, so blocks double the attention's arithmetic.
  * @param headGroups the largest number of groups. The groups are of equal size, so there may be fewer.
+ * @param gpu if it is set, a mask that would be too large for cuDNN gets more blocks than `queryBlocks`
  */
-export function splitAttention(computation: Computation, headGroups: number, queryBlocks: number): Computation {
-  if (headGroups === 1 && queryBlocks === 1) return computation;
+export function splitAttention(
+  computation: Computation,
+  headGroups: number,
+  queryBlocks: number,
+  gpu?: AttentionTarget,
+): Computation {
   const { values } = computation;
-  const split = (call: Call) =>
-    byHeads(call, values, headGroups, queryBlocks) ?? byQueries(call, values, queryBlocks) ?? call;
-  return { ...computation, calls: computation.calls.map((call) => (call.kernel in outputNames ? split(call) : call)) };
+  const split = (call: Call) => {
+    const blocks = gpu === undefined ? queryBlocks : safeBlockCountOf(call, values, queryBlocks, gpu);
+    return byHeads(call, values, headGroups, blocks) ?? byQueries(call, values, blocks) ?? call;
+  };
+  const calls = computation.calls.map((call) => (call.kernel in outputNames ? split(call) : call));
+  return calls.every((call, at) => call === computation.calls[at]) ? computation : { ...computation, calls };
+}
+
+/** Raises the number of blocks where cuDNN would otherwise get a mask that is too large. */
+function safeBlockCountOf(call: Call, values: readonly TensorType[], blocks: number, gpu: AttentionTarget): number {
+  if (!isPacked(call)) return blocks;
+  const shapes = mapInputs(call, (id) => values[id]!) as AttentionShapes;
+  const [samples, length] = shapes.q.shape as [number, number];
+  const maskElements = samples * length ** 2;
+  if (maskElements <= maxMaskElements) return blocks;
+  const choice = chooseAttention(shapes, call.attrs, gpu);
+  const hasMask = blocks > 1 || (choice.kernel === 'cudnn' && choice.masking === 'bias');
+  return hasMask ? Math.max(blocks, Math.ceil(maskElements / maxBlockElements)) : blocks;
 }
 
 function byHeads(call: Call, values: readonly TensorType[], maxGroups: number, queryBlocks: number): Call | undefined {

@@ -29,6 +29,9 @@ import { StepValues } from './step-values.ts';
 export interface OutlineOptions {
   precision: EngineSettings['precision'];
   device?: EngineSettings['device'];
+  /** The GPU's compute capability, which decides how attention keeps packed rows apart. */
+  computeCapability?: number | undefined;
+  deterministic?: boolean | undefined;
   recycling: boolean;
   /** The approximate number of segments in the forward pass. See {@link partition}. */
   forwardSegments?: number | undefined;
@@ -234,7 +237,9 @@ export class Outliner {
   #inChunks(computation: Computation): Computation {
     const { rowChunks = 1, headGroups = 1, queryBlocks = 1 } = this.#options;
     const rows = rowChunks === 1 ? 0 : once(this.source, 'rows', () => rowCountOf(this.source));
-    return splitAttention(chunkRows(computation, rows, rowChunks), headGroups, queryBlocks);
+    const { device, precision, computeCapability = 0, deterministic = false } = this.#options;
+    const gpu = device === 'gpu' ? { precision, computeCapability, deterministic } : undefined;
+    return splitAttention(chunkRows(computation, rows, rowChunks), headGroups, queryBlocks, gpu);
   }
 
   addNode(
