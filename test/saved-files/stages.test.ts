@@ -77,6 +77,16 @@ describe('A stage whose first job runs again', () => {
     assert.ok(report().includes(fact));
   });
 
+  it('resumes on the best model that it has trained on, which it names by its folder @slow', async () => {
+    await run('chats.yaml');
+    const first = uidOf('chats');
+    const onBest = ['stage.yaml', '--set', `training.parameters.model=${volume('models/default/chats/best')}`];
+    await run(...onBest);
+    await rerunChats();
+    await run(...onBest, '--set', 'checkpoint.resumeFrom=stage', '--set', 'training.steps=7');
+    assert.equal(baseOf(volume('models/default/stage')), volume(first, 'model/best'));
+  });
+
   it('resumes on the model that it has trained on, and its card says what has made it @slow', async () => {
     writeFileSync(at('base/README.md'), '---\nlicense: mit\n---\n');
     await run('chats.yaml');

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type EarlierModelRequest, finishedModel, jobIn } from '../../checkpoint/earlier-model.ts';
 import type { Layout } from '../../checkpoint/format.ts';
-import { modelDirectory } from '../../checkpoint/replaced-models.ts';
+import { modelDirectory, parseModelDirectory } from '../../checkpoint/replaced-models.ts';
 import { checksumOf, digestOf, spread } from '../../data/opened-inputs.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
@@ -55,7 +55,7 @@ export async function describeFolder(
 ): Promise<FolderDescription> {
   try {
     const job = jobIn(name);
-    if (job === undefined) return await readFolder(name);
+    if (job === undefined) return await readFolder(await keptFolder(name, resumed));
     if (request === undefined) return { kind: 'invalid', problem: 'only a TrainingJob can name an earlier job' };
     const found =
       (await trainedOn(job, request, await resumed?.())) ?? (await finishedModel(job, request, defaultStorage));
@@ -69,6 +69,13 @@ export async function describeFolder(
     const isPermanent = ['ENOENT', 'EACCES', 'NoSuchBucket', 'AccessDenied'].includes(codeOf(cause ?? error) ?? '');
     return { kind: isPermanent ? 'missing' : 'unavailable', problem: message };
   }
+}
+
+/** If a stage names the folder of a job's model, finds the model of its checkpoint, which a rerun may have moved. */
+async function keptFolder(name: string, resumed: (() => Promise<Layout | undefined>) | undefined): Promise<string> {
+  if (parseModelDirectory(name) === undefined) return name;
+  const files = (await resumed?.())?.identity?.baseFiles;
+  return files === undefined ? name : locateModel({ name }, files, { storages: [defaultStorage] });
 }
 
 /** If a checkpoint is of a stage that started from `job`, finds that very model, although `job` may have run again. */

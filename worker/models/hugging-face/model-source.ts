@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { dirname, isAbsolute, join } from 'node:path';
 import { jobIn } from '../../checkpoint/earlier-model.ts';
+import { parseModelDirectory } from '../../checkpoint/replaced-models.ts';
 import { cachedFolder, tokenCacheDirectory } from '../../data/files/cache.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { askRank0 } from '../../io/rank0.ts';
@@ -22,7 +23,10 @@ const described = new Map<string, Repository>();
  */
 export async function openModelFiles(name: string, revision?: string): Promise<Repository> {
   const job = jobIn(name);
-  const needsDescription = job !== undefined || isS3(name) || (isAbsolute(name) && !existsSync(name));
+  // A job may have replaced the model in such a folder, and only rank 0 knows which model the checkpoint needs.
+  const isReplaceable = parseModelDirectory(name) !== undefined;
+  const needsDescription =
+    job !== undefined || isS3(name) || (isAbsolute(name) && (isReplaceable || !existsSync(name)));
   if (!needsDescription) return await openRepository(name, revision, process.env);
   if (revision !== undefined) throw modelError(name, 'only a model on the Hub has revisions; remove revision');
   const known = described.get(name);
