@@ -189,7 +189,7 @@ describe('the layouts of popular datasets', function () {
       const forChat = /columns: \{ instruction: NAME, input: NAME, output: NAME \}.*plain text.*prompt: NAME/;
       const cases: [BuiltinName, given: object, columns: string, advice: RegExp][] = [
         ['causal-lm', { data: write(sql, sql) }, '"answer", "question", "context"', forChat],
-        ['causal-lm', { data: server.write('a.csv', 'q,a\nQ,A\nQ,A') }, '"q", "a"', forChat],
+        ['causal-lm', { data: server.write('a.csv', 'q,a\nWhy,So\nHow,So') }, '"q", "a"', forChat],
         ['causal-lm', { data: { path: parquet, columns: { messages: false } } }, '"id", "messages"', forChat],
         ['causal-lm', { data: write(sql, sql), format: 'text' }, '"answer"', /columns: \{ text: NAME \}/],
         ['dpo', { data: write(orca('A', 'B'), orca('A', 'B')) }, '"question"', /columns: \{ instruction: NAME/],

@@ -2,7 +2,9 @@ import * as tf from '@tensorflow/tfjs-core';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
 
 export interface ScoreScalingOptions extends LayerOptions {
+  /** What is added to each output, after the multiplication. */
   means: number[];
+  /** What each output is multiplied by. */
   deviations: number[];
 }
 

@@ -234,7 +234,7 @@ describe('a small first job', function () {
       const packed = await messagesOf({ data: chats() }, training);
       const samples = Number(/(\d+) samples of/.exec(packed)![1]);
       assert.ok(samples < questions.length, packed);
-      assert.ok(packed.endsWith(` are ${24 / samples} epochs of ${samples} samples`), packed);
+      assert.ok(packed.includes(` are ${24 / samples} epochs of ${samples} samples\ndata plan: `), packed);
     });
 
     it('is the only job that is told its epochs', async () => {

@@ -185,7 +185,7 @@ describe('Sharded datasets', function () {
     for (const index of range(data.numSamples)) await data.getItem(index, Math.random);
     assert.deepEqual(
       seen.slice(-2),
-      [0, 1].map((id) => ({ id, path: null })),
+      [0, 1].map((id) => ({ id, path: undefined })),
     );
   });
 
