@@ -108,6 +108,28 @@ describe('runTraining on the XLA engine @native', () => {
     });
   }
 
+  it('gives each step its own time on a CPU, even if the copy of its loss is slow', async () => {
+    const training = await build(engine, plain, { singleRank: true, forwardSegments: 1 });
+    // Each execution takes a second, and the loss of every third step arrives only after the next execution.
+    let executions = 0;
+    const run = engine.run.bind(engine);
+    engine.run = (...call) => {
+      executions += 1;
+      return run(...call);
+    };
+    const transfers = engine.transfers!;
+    const wait = transfers.wait.bind(transfers);
+    const awaited = new Set<number>();
+    transfers.wait = (transfer) => {
+      awaited.add(transfer);
+      wait(transfer);
+    };
+    transfers.arrived = (transfer) => awaited.has(transfer) || executions % 3 !== 0;
+    const result = await trainSingleRank(training, { checkpointEverySteps: 100, clock: () => 1000 * executions });
+    const seconds = postedOf(result, 'step').map((step) => step.seconds);
+    assert.deepEqual(seconds, Array<number>(12).fill(1));
+  });
+
   it('posts no step or checkpoint after a failed all-reduce', async () => {
     for (const goodChecks of [4, 5]) {
       let checks = 0;

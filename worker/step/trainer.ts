@@ -255,7 +255,10 @@ export class Trainer {
   #pollInFlight(end?: Moment): void {
     const pass = this.#inFlight;
     if (pass === undefined || pass.times !== undefined) return;
-    const { transfers } = this.context.engine;
+    const { transfers, compiler } = this.context.engine;
+    // On a CPU, the host cannot poll during the next pass, because freeing a buffer blocks until its execution has
+    // ended. It would notice the end of this pass one pass too late, so it waits for the readings now.
+    if (compiler?.settings.device === 'cpu') for (const { transfer } of pass.readings) transfers?.wait(transfer);
     const hasEnded = transfers === undefined || pass.readings.every(({ transfer }) => transfers.arrived(transfer));
     if (hasEnded) pass.times = this.#meter.lap(end);
   }
