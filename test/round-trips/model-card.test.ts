@@ -23,7 +23,10 @@ class LastPosition:
 const margin = (score: string) =>
   `sum(${score.replace('SIDE', 'chosen')} - ${score.replace('SIDE', 'rejected')} for row in rows) / len(rows)`;
 
-/** `metric` is computed in Python, from the functions of the card. The model pads with EOS, which ends each of its chats. */
+/**
+ * `metric` is computed in Python, from the functions of the card. The model pads with EOS, which ends each of its
+ * chats.
+ */
 const jobs = [
   {
     builtin: 'reward-model',

@@ -38,7 +38,9 @@ export interface LoadingRules {
   formerNames: Readonly<Record<string, string>>;
   /** See `givenNames` in weight-names.ts. */
   givenNames: Readonly<Record<string, string>>;
-  /** The random weights that `initialWeights` must have if they are frozen, because training cannot make up for them. */
+  /**
+   * The random weights that `initialWeights` must have if they are frozen, because training cannot make up for them.
+   */
   required: readonly string[];
   /** The weights of the recurrent layers that use `hardSigmoid` only because it is the default. */
   withDefaultGates: readonly string[];

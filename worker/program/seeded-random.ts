@@ -13,8 +13,8 @@ const original = Math.random;
 const dispatch = () => (storage.getStore()?.random ?? original)();
 
 /**
- * The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically. Synthetic
- * validation data is the exception, and gets the stream `validation`.
+ * The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically.
+ * Synthetic validation data is the exception, and gets the stream `validation`.
  */
 const streams = { module: -1, data: -2, probe: -3, secondProbe: -4, validation: -5 };
 

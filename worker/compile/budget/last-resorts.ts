@@ -6,7 +6,8 @@ import type { Strategy } from './strategy.ts';
 /*
  * What a job does if no other strategy fits: rows in chunks, attention in groups of heads, and recomputation across
  * segments. These make a long sequence fit, which micro-batches and sharding cannot. The peak is then the largest of
- * several similar ones, such as the MLP's and the attention's, so changing one field at a time would often save nothing.
+ * several similar ones, such as the MLP's and the attention's, so changing one field at a time would often save
+ * nothing.
  */
 
 const chunkDimensions = ['rowChunks', 'headGroups'] as const;

@@ -1,5 +1,5 @@
 import { type AttentionShapes, type AttentionTarget, chooseAttention } from '../../engine/attention-choice.ts';
-import { type ChunkedAttrs, chunkRunsOf, chunkedKernel, chunkIndexType } from '../../engine/chunked.ts';
+import { type ChunkedAttrs, chunkedKernel, chunkIndexType, chunkRunsOf } from '../../engine/chunked.ts';
 import type { Computation, TensorType } from '../../engine/computation.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';

@@ -18,7 +18,9 @@ interface Batch {
   fileIndex: number;
   rows: FileRow[];
   bytes: number;
-  /** The unreadable rows that follow. They are reported after `rows`, so that errors appear in the order of the file. */
+  /**
+   * The unreadable rows that follow. They are reported after `rows`, so that errors appear in the order of the file.
+   */
   unreadable: SkippedSample[];
 }
 

@@ -39,7 +39,8 @@ export function watchBroadcasts(recording: Recording, found: Broadcast[]): Dispo
   const engine = tf.engine() as unknown as KernelRunner;
   const runKernel = engine.runKernel.bind(engine);
   const expanded = new WeakSet<object>();
-  // `a.expandDims(1).sub(b)` compares all pairs of embeddings. One-hot labels of shape [n, 1, k] would do so by accident.
+  // `a.expandDims(1).sub(b)` compares all pairs of embeddings. One-hot labels of shape [n, 1, k] would do so by
+  // accident.
   const comparesPairs = (longer: Tensor, { rank, shape }: Tensor) =>
     expanded.has(longer) &&
     rank > 1 &&

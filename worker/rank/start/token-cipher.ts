@@ -1,8 +1,9 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
 
 /*
- * Stored tokens are encrypted with AES-256-GCM, one range at a time, so that a download can begin at any range. A sealed
- * range is its nonce, its ciphertext and its tag. `place` says where the range belongs, and is authenticated with it.
+ * Stored tokens are encrypted with AES-256-GCM, one range at a time, so that a download can begin at any range. A
+ * sealed range is its nonce, its ciphertext and its tag. `place` says where the range belongs, and is authenticated
+ * with it.
  */
 
 const algorithm = 'aes-256-gcm';
@@ -27,8 +28,8 @@ export function seal(key: Uint8Array, place: string, range: Uint8Array): Uint8Ar
 const sliceBytes = 64 << 10;
 
 /**
- * Decrypts in place, and returns a view of `sealed`. Returns undefined if the range has been changed, or was sealed with
- * another key or for another place.
+ * Decrypts in place, and returns a view of `sealed`. Returns undefined if the range has been changed, or was sealed
+ * with another key or for another place.
  */
 export function unseal(key: Uint8Array, place: string, sealed: Uint8Array): Uint8Array | undefined {
   const decipher = createDecipheriv(algorithm, key, sealed.subarray(0, nonceBytes), { authTagLength: tagBytes });

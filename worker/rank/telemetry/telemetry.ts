@@ -56,8 +56,8 @@ import { MlflowRun, statusAfter } from './mlflow.ts';
 import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
-  finalReport,
   earlierModelFact,
+  finalReport,
   historyOf,
   type Run,
   remainingSeconds,
