@@ -152,12 +152,12 @@ function defineCommands(program: Command) {
       'plan',
       'job.yaml --gpu h100 --bandwidth 100Gbit/s',
       'Predict whether a job fits and how long it takes, without training',
-      'Prints whether each job fits, its time per step and in total, and what limits it. It plans as the workers ' +
+      'Prints whether each job fits, its time per step and in total, its GPU hours, and what limits it. It plans as the workers ' +
         "do. If the workers' engine or GPU is not available on this machine, memory is estimated from tensor shapes.",
       "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
         'nodeSelector or node affinity, or an H100. a100 is the model with 80 GB. After npx hayate install gpu, which ' +
         'needs no GPU, --gpu also compiles the step and reports the memory that XLA needs.',
-      'With --world-size, also plans the job for other numbers of ranks, and predicts their throughput. That keeps ' +
+      'With --world-size, also plans the job for other numbers of ranks, and predicts their throughput and cost. That keeps ' +
         "the job's batch size per rank, and assumes equally fast ranks.",
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )

@@ -74,8 +74,15 @@ describe('predictionLines', () => {
     const worlds = [world(1, 99, false), world(2, 40), world(4, 32)];
     assert.match(
       text({ ...onCpu, scaling: { isMeasured: true, ranksPerNode: 1, worlds } }),
-      /--step-ms[^]* 4 +1\.50 s +500 ms +32 +Hybrid\n +With 1 worker, no plan fits .*\n +4 workers train no faster than 2\.$/,
+      /--step-ms[^]* 4 +1\.50 s +500 ms +32 +12 min 30 s +Hybrid\n +With 1 worker, no plan fits .*\n +4 workers train no faster than 2\.$/,
     );
+
+    // 2,400 steps of two GPUs are 1,200 steps of four, which take half an hour.
+    const sized = { ...onGpu, steps: 2400, scaling: { isMeasured: false, ranksPerNode: 1, worlds } };
+    assert.match(text(sized), /307,200 samples[^]*job +GPU hours[^]* 1 h 0 min +2 +Hybrid\n.* 30 min 0 s +2 +Hybrid\n/);
+    const event = predictionEvent(sized) as { cost: object; worlds: { cost: object }[] };
+    assert.deepEqual(event.worlds[2]?.cost, { seconds: 1800, gpuHours: 2 });
+    assert.deepEqual(event.cost, { seconds: 2400, gpuHours: 4 / 3 });
   });
 
   it('requests the host memory that an elastic job needs at its minimum', () => {

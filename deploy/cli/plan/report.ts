@@ -11,12 +11,13 @@ import {
   formatSeconds,
 } from '@hayate/worker/format.ts';
 import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
-import { memoryRequest, table } from '../format.ts';
+import { formatRoundedSeconds, memoryRequest, table } from '../format.ts';
+import { costAtSize, costOf, formatHours, nominalSteps } from './cost.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
 export function predictionLines(prediction: Prediction, keep = 0, minimum?: MinimumSize): string[] {
-  const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
+  const { forecast, scaling, tradeOff, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks, prediction.microBatchSize);
   // When an elastic job shrinks, its pods' memory request stays the same. So it must also suffice at `minReplicas`.
@@ -36,7 +37,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
       `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded or tokenized data`,
     ),
     ...(tradeOff === undefined ? [row('accuracy', accuracyText(prediction))] : ['', ...detailLines(prediction)]),
-    ...(scaling === undefined ? [] : ['', ...scalingLines(scaling, batchSize, noun)]),
+    ...(scaling === undefined ? [] : ['', ...scalingLines(prediction, scaling, noun)]),
   ];
 }
 
@@ -46,7 +47,8 @@ function accuracyText({ engine, gpu }: Prediction): string {
   return `${estimates}; --verbose shows details and other plans`;
 }
 
-function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: number, noun: string): string[] {
+function scalingLines(prediction: Prediction, { isMeasured, ranksPerNode, worlds }: Scaling, noun: string): string[] {
+  const { batchSize, globalBatchSize, steps = nominalSteps, settings } = prediction;
   const source = isMeasured ? 'scaled to agree with --step-ms' : 'estimated';
   const notes = worlds.flatMap(({ worldSize, fits, samplesPerSecond }) => {
     if (!fits) return `  With ${formatCount(worldSize, noun)}, no plan fits the memory budget.`;
@@ -54,18 +56,27 @@ function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: 
     const faster = fewer.find((other) => other.samplesPerSecond >= samplesPerSecond);
     return faster ? `  ${formatCount(worldSize, noun)} train no faster than ${faster.worldSize}.` : [];
   });
+  const worldRow = (world: Scaling['worlds'][number]) => {
+    const { worldSize, computeSeconds, exposedSeconds, samplesPerSecond, sharding } = world;
+    const { seconds, gpuHours } = costAtSize(prediction, world);
+    return [
+      worldSize.toLocaleString('en'),
+      formatSeconds(computeSeconds + exposedSeconds),
+      formatSeconds(exposedSeconds),
+      samplesPerSecond.toLocaleString('en', { maximumFractionDigits: samplesPerSecond < 10 ? 1 : 0 }),
+      formatRoundedSeconds(seconds),
+      ...(gpuHours === undefined ? [] : [formatHours(gpuHours)]),
+      sharding,
+    ];
+  };
+  const hoursHeading = settings.device === 'gpu' ? ['GPU hours'] : [];
+  const job = `a job of ${formatCount(steps * globalBatchSize, 'sample')}`;
   return [
-    `  With ${formatCount(batchSize, 'sample')} per ${noun} and ${formatCount(ranksPerNode, noun)} per node; compute times are ${source}:`,
+    `  For ${job}, with ${batchSize} per ${noun} and step, and ${formatCount(ranksPerNode, noun)} per node; compute times are ${source}:`,
     '',
     ...table([
-      [`${noun}s`, 'step', 'waiting', 'samples/s', 'sharding'],
-      ...worlds.map(({ worldSize, computeSeconds, exposedSeconds, samplesPerSecond, sharding }) => [
-        worldSize.toLocaleString('en'),
-        formatSeconds(computeSeconds + exposedSeconds),
-        formatSeconds(exposedSeconds),
-        samplesPerSecond.toLocaleString('en', { maximumFractionDigits: samplesPerSecond < 10 ? 1 : 0 }),
-        sharding,
-      ]),
+      [`${noun}s`, 'step', 'waiting', 'samples/s', 'job', ...hoursHeading, 'sharding'],
+      ...worlds.map(worldRow),
     ]),
     ...notes,
   ];
@@ -185,6 +196,9 @@ function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
 export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
   const { name, settings, engine, peakBytes, baseBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, recycling, hostBytes: _, ...rest } = others;
+  // Without the number of steps, a script could mistake the cost of the nominal steps for that of the job.
+  const withCost = (world: Scaling['worlds'][number]) =>
+    prediction.steps === undefined ? world : { ...world, cost: costAtSize(prediction, world) };
   return {
     event: 'planned',
     job: name,
@@ -201,10 +215,11 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       ...(memoryAccount && { account: memoryAccount }),
       podRequestBytes: podRequestBytes(prediction),
     },
+    ...(prediction.steps !== undefined && { cost: costOf(prediction) }),
     ephemeralStorageBytes: diskBytes(prediction, keep),
     ...(minimum !== undefined && {
       atMinReplicas: typeof minimum === 'string' ? { problem: minimum } : predictionEvent(minimum, keep),
     }),
-    ...(scaling && { worlds: scaling.worlds }),
+    ...(scaling && { worlds: scaling.worlds.map(withCost) }),
   };
 }

@@ -32,7 +32,7 @@ describe('summaryLines', () => {
     assert.deepEqual(summaryLines(prediction, forecast), [
       'chat fits on 4 workers with 8 × H100 (assumed; name yours with --gpu), in 60.0 GiB of 71.0 GiB per rank',
       '  step      about 12.0 s, of which 10.0 s waiting',
-      '  job       about 2 h 0 min for 600 steps, plus startup, validation and checkpoints',
+      '  job       about 2 h 0 min and 64 GPU hours for 600 steps, plus startup, validation and checkpoints',
       '  limit     the network, at 25 Gbit/s per node (assumed; set communication.bandwidth)',
       '            1 worker would be faster (1.5×): about 8.00 s per step.',
       '  plan      Optimizer sharding',
@@ -73,7 +73,10 @@ describe('summaryLines', () => {
 describe('minimumSizeText', () => {
   it('says how an elastic job fits at its minimum, or why it does not', () => {
     const text = minimumSizeText({ ...prediction, workers: 2, ranks: 16, forecast });
-    assert.match(text, /^chat fits on 2 workers with 8 × H100.* a step then takes about 12\.0 s$/);
+    assert.match(
+      text,
+      /^chat fits on 2 workers with 8 × H100.* a step then takes about 12\.0 s, and the job about 2 h 0 min and 32 GPU hours for 600 steps$/,
+    );
     assert.equal(minimumSizeText('no plan fits'), 'the job cannot run at workers.minReplicas: no plan fits');
   });
 });

@@ -9,6 +9,7 @@ import {
 } from '@hayate/worker/format.ts';
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
 import { formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
+import { costOf, formatHours, nominalSteps } from './cost.ts';
 
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
@@ -21,7 +22,7 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
   return [
     ...fit,
     row('step', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
-    row('job', jobText(prediction, forecast)),
+    row('job', jobText({ ...prediction, forecast })),
     row('limit', limitText(forecast)),
     ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(forecast, fewerPods), fewerPods)]),
     ...(withInt4 === undefined ? [] : [alternative(int4Text(forecast, withInt4), withInt4)]),
@@ -42,7 +43,8 @@ export function minimumSizeText(minimum: MinimumSize): string {
   if (typeof minimum === 'string') return `the job cannot run at workers.minReplicas: ${minimum}`;
   const { forecast } = minimum;
   const stepSeconds = forecast.computeSeconds + forecast.exposedSeconds;
-  return `${verdict(minimum, forecast)}; a step then takes about ${formatSeconds(stepSeconds)}`;
+  const job = minimum.steps === 0 ? '' : `, and the job ${costText(minimum)}`;
+  return `${verdict(minimum, forecast)}; a step then takes about ${formatSeconds(stepSeconds)}${job}`;
 }
 
 export function row(name: string, text: string): string {
@@ -65,12 +67,20 @@ function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinit
   return `${name} needs ${shortage}; otherwise it fits on ${machine}${assumption}, in ${memory}`;
 }
 
-function jobText({ steps, duration }: Prediction, { computeSeconds, exposedSeconds }: Forecast): string {
-  const timeOf = (someSteps: number) => formatRoundedSeconds(someSteps * (computeSeconds + exposedSeconds));
-  if (steps === undefined)
-    return `about ${timeOf(1000)} per 1,000 steps; their number depends on data that is not here`;
+function jobText(prediction: Prediction): string {
+  const { steps, duration } = prediction;
+  if (steps === undefined) return `${costText(prediction)}; their number depends on data that is not here`;
   const epochs = duration === undefined ? '' : ` (${formatEpochs(duration.epochs)})`;
-  return `about ${timeOf(steps)} for ${formatCount(steps, 'step')}${epochs}, plus startup, validation and checkpoints`;
+  return `${costText(prediction)}${epochs}, plus startup, validation and checkpoints`;
+}
+
+/** For example `about 2 h 0 min and 64 GPU hours for 600 steps`. */
+function costText(prediction: Prediction): string {
+  const { steps } = prediction;
+  const { seconds, gpuHours } = costOf(prediction);
+  const hours = gpuHours === undefined ? '' : ` and ${formatHours(gpuHours)} GPU hours`;
+  const work = `${steps === undefined ? 'per' : 'for'} ${formatCount(steps ?? nominalSteps, 'step')}`;
+  return `about ${formatRoundedSeconds(seconds)}${hours} ${work}`;
 }
 
 function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): string {
