@@ -23,6 +23,7 @@ export const warningConditions = {
   LowHostMemory: 'WorkerWarning',
   LowDiskSpace: 'WorkerWarning',
   ShortGracePeriod: 'WorkerWarning',
+  NoImprovement: 'WorkerWarning',
   LongWarmup: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',

@@ -113,6 +113,7 @@ describe('hayate @integration', () => {
       /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: starting/,
     );
     assert.doesNotMatch(both.out, /not found/);
+    assert.match(both.out, /\nThe jobs.*\n +job\b.*\n +first\b.*\n +second\b.*\n$/);
     const later = await run('run', files[0]);
     assert.equal(later.status, 0, later.out + later.err);
     assert.match(later.out, /second: job first has succeeded in an earlier run/);

@@ -19,6 +19,7 @@ import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
 import { jsonOutput, type Output, type Terminal, textOutput } from './output.ts';
 import { withOverride } from './overrides.ts';
+import { type ComparedJob, withComparison, withResults } from './progress/comparison.ts';
 import { directReports } from './progress/direct-reports.ts';
 import { type FollowedJob, followJobs } from './progress/follow.ts';
 import { isFinished, lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
@@ -70,6 +71,7 @@ export async function train(
   let cluster: Cluster | undefined;
   const results: JobResult[] = [];
   let running: FollowedJob[] = [];
+  let compared: ComparedJob[] = [];
   for (const { name, object } of request.jobs) {
     for (const message of ignoredFieldsWarning(object.spec.workers.template, existsSync))
       output.notice(`${name}: ${message}`);
@@ -80,6 +82,11 @@ export async function train(
     output.cluster(cluster);
     const followed = await trainOn(cluster, { ...request, jobs }, output, terminal, signal, results);
     running = followed.filter(({ state }) => !isFinished(state.phase));
+    compared = withResults(
+      jobs,
+      followed.map(({ job }) => job),
+      results,
+    );
     if (request.keep && !signal.aborted) {
       output.notice(`the cluster stays up until Ctrl-C: export KUBECONFIG=${cluster.kubeconfigPath}`);
       if (!signal.aborted) await once(signal, 'abort');
@@ -100,7 +107,7 @@ export async function train(
     const last = interrupted
       ? [`stopped; nothing is left running. Logs: ${shown}`]
       : nextSteps(request.kind, shown, results, request.directory === defaultDirectory);
-    if (cluster !== undefined || interrupted) output.end(last, interrupted);
+    if (cluster !== undefined || interrupted) output.end(withComparison(last, compared, terminal.cwd), interrupted);
   }
 }
 

@@ -10,6 +10,7 @@ import { formatValidation } from '../format.ts';
 import type { Rank0Questions } from '../io/rank0.ts';
 import type { Stop } from '../membership/generated/control.ts';
 import { parseListRequest } from '../models/hugging-face/weight-files.ts';
+import { noImprovementWarning } from '../program/validation/early-stopping.ts';
 import { closeStopGate } from '../step/stop-gate.ts';
 import { type Attempt, beginAttempt, openSaver, type Resources, reportProgress, reportWarning } from './attempt.ts';
 import type { Finished, Notice, StepEvent } from './compute/link.ts';
@@ -331,6 +332,8 @@ async function finish(
 
   if (attempt.stop !== undefined && stopped) return stopTermination(attempt, attempt.stop, state.step);
   if (config.rank === 0 && saver !== undefined) await deleteTokens(attempt, tokens);
+  const noImprovement = noImprovementWarning(attempt.validations.attachTo(state).earlyStopping);
+  if (config.rank === 0 && agreed.steps > 0 && noImprovement !== undefined) telemetry.warn(noImprovement);
   const ended = await telemetry.report();
   if (outcome === undefined && config.rank === 0)
     await saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));

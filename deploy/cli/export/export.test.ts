@@ -107,6 +107,16 @@ describe('hayate export', () => {
       );
     });
 
+    it('warns if the best model is the untrained one', async () => {
+      const state = { step: 0, tensors: [{ name: 'dense1/bias', shape: [2], data: Float32Array.of(0, 0) }] };
+      const model = { topology: {}, weights: [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }] };
+      const chunks = encodeCheckpoint('uid-a', state, (await digestState(state)).tensors, { model });
+      writeFileSync(put('.hayate/volume/checkpoints/uid-a/1/best.safetensors'), Buffer.concat(chunks));
+      terminal.writeError = (text) => written.push(text);
+      await exportModels({ ...request, best: true }, terminal, signal, {});
+      assert.match(written.join(''), /warning: the best model is untrained, .* omit --best/);
+    });
+
     /** Adds a run of vgg that is later than the one with the checkpoint. `report` is its final report. */
     function addLaterRun(report?: object): void {
       const run = join(root, '.hayate/runs/run-2');

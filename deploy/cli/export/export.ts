@@ -108,6 +108,10 @@ async function exportNewest(
   const exported = describeExport(model, { format, merge });
   const weights = exported ?? formatCount(model.layers.weights.length, 'weight');
   terminal.write(`${job}: ${weights} after ${formatCount(step, 'step')}, in ${shown}\n`);
+  if (selector === 'best' && step === 0) {
+    const why = 'no validation was better than the one before training; omit --best to export the last model';
+    terminal.writeError(`${job}: warning: the best model is untrained, since ${why}\n`);
+  }
   const reason = request.baseModel === undefined ? undefined : whyBaseIsUnused(model, exported);
   if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
 }

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type FinalReport, recyclingComparison } from '@hayate/crds/worker-report.ts';
 import {
   describeRecycling,
@@ -40,6 +41,13 @@ export function resultOf(
   const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? stranded ?? '');
   const ended = isFinished(state.phase) ? state : { ...state, phase: 'Failed' as const };
   return { state: ended, seconds, message, ...reports };
+}
+
+export function findResult<T extends Pick<JobResult, 'state'>>(
+  results: readonly T[],
+  { metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>,
+): T | undefined {
+  return results.find(({ state }) => state.name === name && state.namespace === namespace);
 }
 
 export function exitStatus(results: readonly JobResult[]): number {
@@ -135,10 +143,9 @@ function initialWeightsRows(state: JobState, { initialWeights = [] }: FinalRepor
 
 function validationRows({ totalSteps }: JobState, { steps, validation, best, stoppedEarly }: FinalReport): string[] {
   if (validation === undefined) return [];
+  const when = best?.step === 0 ? 'before training' : `best after step ${best?.step}`;
   const better =
-    best === undefined || best.step === validation.step
-      ? []
-      : [row('', `best after step ${best.step}: ${formatMetrics(best.metrics)}`)];
+    best === undefined || best.step === validation.step ? [] : [row('', `${when}: ${formatMetrics(best.metrics)}`)];
   const stopped = `early, after ${formatInteger(steps)} of ${formatCount(totalSteps, 'step')}: ${stoppedEarly}`;
   return [
     row('validation', formatMetrics(validation.metrics)),
@@ -152,18 +159,14 @@ function completionRows({ completion, completions = [] }: FinalReport): string[]
   return texts.map(([name, text = '']) => row(name, quoted(text.trim())));
 }
 
-function modelRows(
-  { isModelPersistent }: JobState,
-  { model, validation, best }: FinalReport,
-  shown: (path: string) => string,
-): string[] {
+function modelRows({ isModelPersistent }: JobState, report: FinalReport, shown: (path: string) => string): string[] {
+  const { model, best } = report;
   if (model === undefined) return [];
   if (isModelPersistent === false)
     return [row('model', 'lost with its pod; set checkpoint.volumeClaimName to keep it')];
-  const isLast = best === undefined || best.step === validation?.step;
   return [
     row('model', shown(model)),
-    ...(isLast ? [] : [row('', `the best model (step ${best.step}) is in the subdirectory best`)]),
+    ...(hasEarlierBest(report) ? [row('', `the best model (step ${best?.step}) is in the subdirectory best`)] : []),
   ];
 }
 
@@ -300,12 +303,13 @@ function row(name: string, text: string): string {
   return `  ${name.padEnd(12)}${text}`;
 }
 
-/**
- * Whether a job has stored a best model that is not its last. A program that validates only before and after training
- * stores no best model, so step 0 counts only for fine-tuning, which validates periodically.
- */
-const hasEarlierBest = ({ best, validation, fineTuned }: Partial<FinalReport> = {}) =>
-  best !== undefined && best.step !== validation?.step && (best.step > 0 || fineTuned !== undefined);
+/** Whether a job's best model is trained, but is not its last. The model of step 0 may have a random head. */
+const hasEarlierBest = ({ best, validation }: Partial<FinalReport> = {}) =>
+  best !== undefined && best.step > 0 && best.step !== validation?.step;
+
+/** Whether no validation has beaten the one before training. */
+export const didNotImprove = ({ best, validation }: Partial<FinalReport> = {}) =>
+  best?.step === 0 && validation !== undefined && validation.step > 0;
 
 /**
  * Returns the command that exports a job's best model. For a causal language model, adds a command that serves it.
@@ -317,6 +321,7 @@ export function exportCommands(name: string, source: string, report: FinalReport
   const explanation = `  (the best model, of step ${report?.best?.step}; without --best, the last, of step ${report?.steps})`;
   return [
     ...(hasEarlierBest(report) ? [`${command} --best`, explanation] : [command]),
+    ...(didNotImprove(report) ? ['  (the last model, although training did not help)'] : []),
     ...(isCausal ? [`  vllm serve ./${name} --served-model-name ${name}`] : []),
   ];
 }

@@ -336,6 +336,13 @@ describe('reportLines', () => {
     ]);
   });
 
+  it('does not call the model of step 0 the best', () => {
+    const best = { step: 0, metrics: { loss: 0.05 } };
+    const text = reportLines(result({ ranks: [rank(0, { best, model: '/models/mnist' })] })).join('\n');
+    assert.match(text, /\n +before training: loss 0\.05\n/);
+    assert.doesNotMatch(text, /best/);
+  });
+
   it('says who caused the last restart', () => {
     const failure = {
       attempt: 1,
@@ -383,7 +390,7 @@ describe('nextSteps', () => {
       return nextSteps('run', 'runs/a', [result({ ranks })]).join('\n');
     };
     assert.match(printed(10), /npx hayate export mnist --merge --best\n.*of step 10/);
-    assert.match(printed(0), /--best\n.*of step 0/);
+    assert.match(printed(0), /export mnist --merge\n.*training did not help/);
     assert.match(printed(30), /npx hayate export mnist --merge\n\n/);
   });
 

@@ -16,9 +16,10 @@ import { CommandError } from '../command-error.ts';
 import { logTail } from '../format.ts';
 import type { Configuration, Manifest, Manifests } from '../manifest.ts';
 import { jsonOutput, type Output, type Terminal, textOutput } from '../output.ts';
+import { withComparison, withResults } from '../progress/comparison.ts';
 import { type FollowedJob, followJobs } from '../progress/follow.ts';
 import { isFinished, type JobState, lastRootCause } from '../progress/job-state.ts';
-import { exitStatus, exportCommands, type JobResult, resultOf } from '../progress/report.ts';
+import { exitStatus, exportCommands, findResult, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf, contextFlags, describeNamespace } from './access.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { checkPrerequisites } from './prerequisites.ts';
@@ -62,7 +63,8 @@ export async function submit(
     client.login.onChange = (failure) => output.notice(loginNotice(failure, client.login, access, namespace));
     const { latest, results } = await follow(client, jobs, output, terminal, signal);
     const hasGeneratedNames = request.jobs.some(({ object }) => !object.metadata.name);
-    output.end(nextSteps(latest, results, access, hasGeneratedNames), signal.aborted);
+    const hints = nextSteps(latest, results, access, hasGeneratedNames);
+    output.end(withComparison(hints, withResults(request.jobs, latest, results), terminal.cwd), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     await client.close();
@@ -222,10 +224,8 @@ export function nextSteps(
   access: Pick<ClusterAccess, 'context'>,
   hasGeneratedNames = false,
 ): string[] {
-  const resultOf = ({ metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>) =>
-    results.find(({ state }) => state.name === name && state.namespace === namespace);
   const commands = jobs.flatMap((job) => {
-    const { state, ranks } = resultOf(job) ?? {};
+    const { state, ranks } = findResult(results, job) ?? {};
     if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
     return exportCommands(state.name, `${state.name} ${contextFlags(access, job.metadata.namespace)}`, ranks?.[0]);
   });
@@ -233,7 +233,9 @@ export function nextSteps(
   const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
-    ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access, hasGeneratedNames)),
+    ...jobs
+      .filter((job) => findResult(results, job) === undefined)
+      .flatMap((job) => detachHints(job, access, hasGeneratedNames)),
   ];
 }
 

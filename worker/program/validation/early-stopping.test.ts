@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { type EarlyStoppingState, updateEarlyStopping } from './early-stopping.ts';
+import { type EarlyStoppingState, noImprovementWarning, updateEarlyStopping } from './early-stopping.ts';
 
 const monitor = { metric: 'loss', mode: 'min', patience: 2, minDelta: 0 } as const;
 
@@ -64,5 +64,27 @@ describe('updateEarlyStopping', () => {
       { ...monitor, metric: 'accuracy', mode: 'max' },
     );
     assert.deepEqual([other.isBest, other.earlyStopping.waited], [true, 0]);
+  });
+});
+
+describe('noImprovementWarning', () => {
+  const warningAfter = (values: readonly number[], firstStep = 0) => {
+    let state: EarlyStoppingState | undefined;
+    for (const [at, value] of values.entries())
+      state = updateEarlyStopping(state, { step: firstStep + at, value }, monitor).earlyStopping;
+    return noImprovementWarning(state);
+  };
+
+  it('warns exactly if there are validations after the one of step 0, and none is better', () => {
+    fc.assert(
+      fc.property(fc.array(fc.integer({ min: 1, max: 4 }), { maxLength: 5 }), fc.nat(1), (values, firstStep) => {
+        const isExpected = firstStep === 0 && values.length > 1 && Math.min(...values) === values[0];
+        assert.equal(warningAfter(values, firstStep) !== undefined, isExpected);
+      }),
+    );
+  });
+
+  it('names the metric and its value before training', () => {
+    assert.match(warningAfter([1.1, 2])!.message, /^training did not help: .* better loss than the 1\.1 before/);
   });
 });

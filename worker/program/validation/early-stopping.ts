@@ -1,4 +1,6 @@
+import type { Warning } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
+import { formatMetric } from '../../format.ts';
 import type { Monitor } from './monitor.ts';
 
 const observation = z.object({ step: z.int(), value: z.number() });
@@ -40,6 +42,16 @@ export function updateEarlyStopping(
 /** Whether the patience ran out at the validation after `step`. A job that resumes from that step must not train. */
 export function hasStoppedEarly(state: EarlyStoppingState | undefined, step: number, monitor: Monitor): boolean {
   return state?.step === step && stopReasonOf(state, monitor) !== undefined;
+}
+
+/** Returns a warning if the job has validated a trained model, but the model before training is still the best. */
+export function noImprovementWarning(state: EarlyStoppingState | undefined): Warning | undefined {
+  if (state === undefined || state.step === 0 || state.best.step > 0) return undefined;
+  const { metric, best } = state;
+  const finding = `no validation had a better ${metric} than the ${formatMetric(metric, best.value)} before training`;
+  const advice = 'Try a lower learning rate if the training loss rose or jumped, and a higher one if it hardly moved';
+  const overfitting = 'If it fell, the model has overfitted: use more data, or fewer epochs';
+  return { reason: 'NoImprovement', message: `training did not help: ${finding}. ${advice}. ${overfitting}` };
 }
 
 function after(

@@ -78,6 +78,9 @@ describe('the report page', () => {
     assert.ok(titles(html).includes('Size mean error on validation data'));
     const [only] = validations;
     assert.doesNotMatch(reportPage(modelOf(dense()), { ...history, validations: [only as never] }), /The best model/);
+    const fromStart = validations.map((each) => ({ ...each, step: each.step - 1 }));
+    const untrained = reportPage(modelOf(dense()), { ...history, validations: fromStart });
+    assert.match(untrained, /<p>Training did not help\. The best validation is the one before training: loss 1, /);
   });
 
   it('escapes names and loads no external resources', () => {

@@ -129,10 +129,11 @@ function validationHtml({ validations, stoppedEarly }: History): string {
   const best = validations.findLast(({ isBest }) => isBest);
   const isLast = best?.step === validations.at(-1)?.step;
   const stopped = stoppedEarly === undefined ? '' : `Training stopped early: ${stoppedEarly}. `;
-  const better =
-    best === undefined || isLast
-      ? ''
-      : `The best model is from step ${formatInteger(best.step)}: ${formatMetrics(best.metrics)}.`;
+  const finding =
+    best?.step === 0
+      ? 'Training did not help. The best validation is the one before training'
+      : `The best model is from step ${formatInteger(best?.step ?? 0)}`;
+  const better = best === undefined || isLast ? '' : `${finding}: ${formatMetrics(best.metrics)}.`;
   return stopped + better === '' ? '' : `<p>${escapeHtml(stopped + better)}</p>\n`;
 }
 
