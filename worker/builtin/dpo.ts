@@ -1,11 +1,16 @@
 import { z } from 'zod';
 import { pairedSamples } from '../data/corpus/samples.ts';
 import { ignoreIndex } from '../data/corpus/sequence.ts';
+import { addSummary } from '../data/scope.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { crossEntropies } from '../graph/loss/cross-entropy.ts';
+import type { BuildOptions } from '../models/hugging-face/build-model.ts';
+import { internalsOf, type PretrainedModel } from '../models/hugging-face/from-pretrained.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { onlyEvaluates } from './shared-plan.ts';
 import { openChatTokenizer, openLanguageModel, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -25,6 +30,10 @@ const data = textData<Parameters>({
     format: 'preference',
   }),
   settings: async () => ({ packing: true }),
+  async decide(parameters) {
+    if (onlyEvaluates()) addSummary(`reference: ${describeReference(await openLanguageModel(parameters))}`);
+    return {};
+  },
   samples:
     async ({ beta }) =>
     ({ corpus }, options) =>
@@ -35,14 +44,10 @@ const data = textData<Parameters>({
 export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
-    const { build, isAdapter } = await openLanguageModel(parameters);
-    const { shape } = await data.plan(parameters);
+    const model = await openLanguageModel(parameters);
+    const { shape, evaluated } = await data.plan(parameters);
     const options = { ...shape, ...(await pairOptions(parameters, shape.sequenceLength)), ...buildOptions(parameters) };
-    // If training starts from a LoRA adapter, keep the adapter unmerged in the reference model. The policy shares the
-    // reference model's base weights, and merging would change those weights.
-    const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
-    const reference = build(tf, { ...options, lora: referenceLora });
-    const policy = build(tf, options);
+    const { reference, policy } = (evaluated ? buildForEvaluation : buildForTraining)(tf, model, options);
     reference.name = 'reference';
     reference.trainable = false;
     policy.name = 'policy';
@@ -73,6 +78,36 @@ export default defineTraining<Parameters, Targets, Logits>({
     schedule: validationSchedule,
   },
 });
+
+/** The reference is the model that training starts from. */
+function buildForTraining(tf: Tf, { build, isAdapter }: PretrainedModel, options: BuildOptions) {
+  // An adapter stays unmerged in the reference model, because merging would change the base weights that both share.
+  const lora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
+  return { reference: build(tf, { ...options, lora }), policy: build(tf, options) };
+}
+
+/** The reference is the model that the adapter's training has started from. Both share the base model's weights. */
+function buildForEvaluation(tf: Tf, model: PretrainedModel, given: BuildOptions) {
+  const { hasAdapter, build } = referenceOf(model);
+  const quantization = given.quantization ?? internalsOf(model).lineage.quantization;
+  const options = { ...given, quantization, lora: { ...given.lora, dropout: 0 } };
+  return {
+    reference: build(tf, { ...options, lora: hasAdapter ? options.lora : undefined }),
+    policy: model.build(tf, options),
+  };
+}
+
+function referenceOf(model: PretrainedModel) {
+  const { reference } = internalsOf(model);
+  if (reference !== undefined) return reference;
+  const problem = 'dpo evaluates only LoRA adapters, because a whole model would need a second model as its reference';
+  const advice =
+    'the last validation of its training has the rewards; for its loss on new chats, evaluate it with causal-lm';
+  throw new ProgramError('badOption', `${problem}; ${advice}`);
+}
+
+const describeReference = (model: PretrainedModel): string =>
+  referenceOf(model).hasAdapter ? 'the adapter that DPO has started from' : 'the base model without the adapter';
 
 /** Returns reward(chosen) − reward(rejected) for each pair, where the implicit reward is β log(π / π_ref). */
 function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Tensor {

@@ -1,5 +1,6 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
+import { defaultValidationSplit } from '../data/content-split.ts';
 import type { Split } from '../data/plan/split.ts';
 import { addSummary } from '../data/scope.ts';
 import { quantizations } from '../engine/quantized-matrix.ts';
@@ -132,7 +133,7 @@ export function validationSchedule(parameters: Parameters) {
   return validationSplit !== 0 && { ...interval, ...(patience !== undefined && { patience, minDelta }) };
 }
 
-export const validationSizeOf = ({ validationData, validationSplit = 0.1 }: Parameters): number =>
+export const validationSizeOf = ({ validationData, validationSplit = defaultValidationSplit }: Parameters): number =>
   validationData === undefined ? validationSplit : 0;
 
 const maxNamedClasses = 5;

@@ -23,7 +23,7 @@ import {
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
 import { isParquet, neededData, openImages, planClasses } from './image-sources.ts';
-import { agreedPlan, planOf, reportedSplit } from './shared-plan.ts';
+import { agreedPlan, onlyEvaluates, planOf, planOfContent, reportedSplit } from './shared-plan.ts';
 import { locationOf, source } from './sources.ts';
 
 const imageSource = z.union(
@@ -77,37 +77,50 @@ async function openImageModel(parameters: Parameters) {
 }
 
 async function decide(parameters: Parameters, { task, split = 'byClass' }: DataPlan) {
-  const known = pretrainedLabels((await openImageModel(parameters)).config) ?? [];
-  const outputs = await planClasses(parameters, known, task);
-  return { task: { problemType: 'single_label_classification', reading: 'class', outputs }, split } satisfies DataPlan;
+  const model = await openImageModel(parameters);
+  const known = pretrainedLabels(model.config) ?? [];
+  const problemType = 'single_label_classification';
+  // A folder that is evaluated may have only one of the model's classes.
+  const ofModel =
+    onlyEvaluates() && !isParquet(parameters.data) ? ({ problemType, outputs: known } as const) : undefined;
+  const outputs = await planClasses(parameters, known, task ?? ofModel);
+  const content = planOfContent(parameters, model, [(await openImages(parameters, outputs, false)).contentDigest()]);
+  return { ...content, task: { problemType, reading: 'class', outputs }, split } satisfies DataPlan;
 }
 
-async function dataset(split: Split, given: GivenParameters): Promise<IndexedDataset & { planned: PlannedData }> {
+async function dataset(wanted: Split, given: GivenParameters): Promise<IndexedDataset & { planned: PlannedData }> {
   const parameters = withLocations(given);
   const plan = await agreedPlan(given, (kept) => decide(parameters, kept));
+  const { evaluated } = plan;
+  const split = evaluated ? 'validation' : wanted;
   const classes = plan.task.outputs;
   const data = await openImages(parameters, classes, false);
   const division = sharedAcrossThreads(`division of ${parameters.data}`, () =>
-    divide([data.table], validationSizeOf(parameters), plan.split, 'image'),
+    divide([data.table], evaluated?.size ?? validationSizeOf(parameters), plan.split, 'image'),
   );
-  const planned = { plan, split: reportedSplit(division, 'image') };
+  const planned = { plan, split: reportedSplit(division, 'image', plan) };
   const isSeparate = split === 'validation' && parameters.validationData !== undefined;
   const { table, origin, notes, doubts, open } = isSeparate ? await openImages(parameters, classes, true) : data;
-  // With `validationData`, nothing is held out, so the division assigns every image to training.
+  // If nothing is held out, the division assigns every image to training.
+  const isWhole = isSeparate || evaluated?.uses[0] === 'all';
   const includesOf =
     ({ splitHashes }: LabelTable, wanted: Split) =>
     (row: number) =>
       !Number.isNaN(splitHashes[row]) && splitOf(division, splitHashes[row]!) === wanted;
-  const includes = includesOf(table, isSeparate ? 'training' : split);
+  const includes = includesOf(table, isWhole ? 'training' : split);
   const rows = Uint32Array.from(table.labelIds.keys().filter(includes));
   const augment = parameters.augment === true && split === 'training';
   const { getItem, digest, checkDepth } = open((await openImageModel(parameters)).imageTransforms({ augment }));
   if (digest !== undefined) registerInput('rows', () => digest(rows));
 
   const sizes = [...labelSizesOf(table, includes)];
-  const isHeldOut = split === 'validation' && !isSeparate;
+  const isHeldOut = split === 'validation' && !isSeparate && !evaluated;
   // The hash of an image in Parquet covers its bytes, but that of a file covers only its name.
-  const mayHaveCopies = isSeparate && isParquet(parameters.data) && isParquet(parameters.validationData!);
+  const mayHaveCopies =
+    isSeparate &&
+    evaluated?.uses[0] !== 'unused' &&
+    isParquet(parameters.data) &&
+    isParquet(parameters.validationData!);
   const copies = mayHaveCopies
     ? rows.filter((row) => includesHash(division.sorted, table.splitHashes[row]!)).length
     : 0;
@@ -126,7 +139,7 @@ async function dataset(split: Split, given: GivenParameters): Promise<IndexedDat
     `${split} data: ${parts.join('; ')}`,
     warnings.length > 0 ? `${split} data: ${warnings.join('; ')}` : undefined,
   );
-  if (split === 'validation') {
+  if (split === 'validation' && !evaluated) {
     const trained = [...labelSizesOf(data.table, includesOf(data.table, 'training'))];
     warnOfUnvalidatedClasses(parameters, 'image', classes, { training: [trained], validation: [sizes] });
   }

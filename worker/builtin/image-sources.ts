@@ -19,7 +19,8 @@ import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../d
 import { fitsHead } from '../data/labels/label-readings.ts';
 import { emptyTable, type LabelTable, labelSizesOf, labelsOf } from '../data/labels/label-table.ts';
 import { namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
-import { checksumOf, nameOf } from '../data/opened-inputs.ts';
+import { checksumOf, digestOf, nameOf } from '../data/opened-inputs.ts';
+import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatCount, formatInteger } from '../format.ts';
@@ -43,6 +44,8 @@ export interface Images {
   origin: string;
   notes: string[];
   doubts: string[];
+  /** Tells these images from any others, for an evaluation of the model. */
+  contentDigest: () => string;
   open: (transforms: readonly Transform[]) => {
     getItem: IndexedDataset['getItem'];
     /** Describes the rows for the fingerprint of the data. Undefined if the digest of the files does that. */
@@ -138,7 +141,11 @@ function folderImages(parameters: ImageParameters, classes: string[], isSeparate
       checkDepth,
     };
   };
-  return { ...listed, open };
+  // The split hashes cover only the names, which a folder of test images may have too.
+  const rows = () =>
+    Uint32Array.from(listed.table.splitHashes.keys().filter((row) => !Number.isNaN(listed.table.splitHashes[row])));
+  const contentDigest = () => digestOf(describeImages(folder, imageFolder(folder, { classes }), rows()));
+  return { ...listed, contentDigest, open };
 }
 
 /** Hashes each image's path below its class directory, so that an image keeps its split if its class is corrected. */
@@ -280,5 +287,12 @@ async function parquetImages(parameters: ImageParameters, classes: string[], isS
       })),
   });
   const notes = dropped > 0 ? [`${formatCount(dropped, 'row')} with the label -1 dropped`] : [];
-  return { table, origin: `column ${imageColumn} of ${nameOf(location)}`, notes, doubts, open };
+  return {
+    table,
+    origin: `column ${imageColumn} of ${nameOf(location)}`,
+    notes,
+    doubts,
+    contentDigest: () => contentDigestOf(table.splitHashes),
+    open,
+  };
 }

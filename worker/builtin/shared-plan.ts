@@ -1,8 +1,10 @@
 import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
+import { planEvaluatedRows } from '../data/plan/evaluated-rows.ts';
 import type { Division } from '../data/plan/split.ts';
 import { addSummary, dataScope, sharedAcrossThreads, whileWaiting, withScope } from '../data/scope.ts';
 import { formatInteger } from '../format.ts';
 import { askRank0 } from '../io/rank0.ts';
+import { internalsOf, type PretrainedModel } from '../models/hugging-face/from-pretrained.ts';
 
 /* Rank 0 makes the data plan on its data thread. Every other thread and rank gets that plan. */
 
@@ -42,8 +44,27 @@ export async function planOf(parameters: object, decide: (kept: DataPlan) => Pro
   return plans.get(parameters)!;
 }
 
+/** Whether the job has `steps: 0`. Only the function that decides the plan can ask. */
+export const onlyEvaluates = (): boolean => dataScope().length?.steps === 0;
+
+/** Returns the digests for the export of a job that trains, or the rows that an evaluation scores. */
+export function planOfContent(
+  parameters: Parameters<typeof planEvaluatedRows>[0],
+  model: PretrainedModel,
+  contentDigests: string[],
+): Pick<DataPlan, 'contentDigests' | 'evaluated'> {
+  if (!onlyEvaluates()) return { contentDigests };
+  return { evaluated: planEvaluatedRows(parameters, contentDigests, internalsOf(model).lineage) };
+}
+
 /** Returns the split for the job's warnings and checkpoints, and adds it to the summary if it was adjusted. */
-export function reportedSplit(division: Division, noun: 'row' | 'image'): PlannedData['split'] {
+export function reportedSplit(
+  division: Division,
+  noun: 'row' | 'image',
+  { evaluated }: DataPlan,
+): PlannedData['split'] {
+  if (evaluated?.note !== undefined) addSummary(evaluated.note);
+  if (evaluated?.warning !== undefined) addSummary('the scored rows may have been trained on', evaluated.warning);
   const { hashes: _, sorted, ...split } = division;
   const validated = split.validatedHashes.length;
   const sizes = `${formatInteger(sorted.length - validated)} for training, ${formatInteger(validated)} for validation`;

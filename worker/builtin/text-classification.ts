@@ -7,12 +7,11 @@ import { listFormats } from '../data/labels/label-readings.ts';
 import { type Labels, labelSizesOf, labelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
 import { targetsOf } from '../data/labels/label-targets.ts';
 import { planTask, type SavedTask, type Task } from '../data/labels/task.ts';
-import { dataScope } from '../data/scope.ts';
 import { sourceOf } from '../data/tokenizer/tokenizer.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import type { Json } from '../models/hugging-face/config.ts';
-import { scoreScaleOf } from '../models/hugging-face/from-pretrained.ts';
+import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
 import { defineTraining, type Loss, type Metrics } from '../program/define.ts';
 import { problemTypes } from '../program/pretrained.ts';
@@ -25,6 +24,7 @@ import {
   validationSchedule,
   warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
+import { onlyEvaluates } from './shared-plan.ts';
 import { type OpenedSource, openScorer, type TextPart, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -70,7 +70,7 @@ const data = textData<Parameters>({
       names,
       problemType: config['problem_type'],
       hasBias: !isDecoder,
-      scale: scoreScaleOf(model),
+      scale: internalsOf(model).scoreScale,
     };
     const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
     const request = {
@@ -84,7 +84,7 @@ const data = textData<Parameters>({
       twins: training.find(({ twins }) => twins)?.twins,
       head,
       isCut: isCut(parameters),
-      onlyEvaluates: dataScope().length?.steps === 0,
+      onlyEvaluates: onlyEvaluates(),
     };
     const task = planTask(request, kept.task);
     if (kept.layouts === undefined && task.reading === 'score')

@@ -8,6 +8,7 @@ import { textExtensions } from '../data/files/rows.ts';
 import type { Task } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
+import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
 import {
   type Part,
   planLength,
@@ -22,12 +23,12 @@ import { addSummary, dataScope, sharedAcrossThreads, type TrainingText } from '.
 import { formatCount } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { causalModelTypes, contextLengthOf, modelError } from '../models/hugging-face/config.ts';
-import { classesOfModel } from '../models/hugging-face/from-pretrained.ts';
+import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier } from '../models/hugging-face/select-head.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { fineTuningParameters, openModel, validationSizeOf } from './fine-tuning.ts';
-import { agreedPlan, planOf, reportedSplit } from './shared-plan.ts';
+import { agreedPlan, planOf, planOfContent, reportedSplit } from './shared-plan.ts';
 import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
 /*
@@ -59,7 +60,7 @@ export async function openLanguageModel(parameters: Parameters) {
  */
 export async function openScorer(parameters: Parameters) {
   const model = await openModel(parameters);
-  const { classifier, isDecoder } = classesOfModel(model);
+  const { classifier, isDecoder } = internalsOf(model).classes;
   if (classifier?.endsWith('ForSequenceClassification')) return { model, isDecoder };
   const problem = `transformers has no …ForSequenceClassification for the type ${String(model.config['model_type'])}, so it could not load the result`;
   throw modelError(parameters.model, `${problem}; choose a classifier from docs/reference/models.md#supported-models`);
@@ -127,32 +128,40 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
   async function decide(parameters: P, kept: DataPlan, sources: OpenedSource[]): Promise<TextPlan> {
     const corpora = sources.map(({ corpus }) => corpus);
     if (kept.layouts === undefined) for (const corpus of corpora) refuseUnclearColumns(corpus, true);
+    const digests = sources.flatMap(({ corpus, isValidation }) =>
+      isValidation ? [] : contentDigestOf(corpus.splitHashes),
+    );
+    const content = planOfContent(parameters, await openModel(parameters), digests);
     const settings = {
       ...(await program.settings(parameters)),
       sequenceLength: parameters.sequenceLength,
       contextLength: await contextOf(parameters),
       length: dataScope().length,
+      keepsOutliers: content.evaluated?.size === 0,
     };
     const task = await program.task?.(parameters, sources, kept);
     const { split = task === undefined || task.reading === 'score' ? 'byGroup' : 'byClass' } = kept;
     const needed = planLength(settings, corpora, kept);
-    const partsAt = (sequenceLength: number) => partsOf(parameters, sources, { ...needed, sequenceLength, split });
+    const partsAt = (sequenceLength: number) =>
+      partsOf(parameters, sources, { ...needed, ...content, sequenceLength, split });
     const rows = digestOf(corpora.map(({ checksum, numRows }) => [checksum, numRows]));
     const shape = planShape(settings, needed, partsAt, { ...kept, hasSameRows: rows === kept.rows });
     const layouts = corpora.map(({ formats, hasChats }) => ({ formats, hasChats }));
     const own = await program.decide?.(parameters, partsAt(shape.sequenceLength), kept);
     const sourceDigests = corpora.map(({ checksum, numRows }) => digestOf([checksum, numRows]));
-    return { ...own, rows, sourceDigests, layouts, ...shape, split, ...(task && { task }) };
+    return { ...own, ...content, rows, sourceDigests, layouts, ...shape, split, ...(task && { task }) };
   }
 
-  async function dataset(split: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {
+  async function dataset(wanted: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {
     let sources: OpenedSource[] | undefined;
     const plan = await agreedPlan(parameters, async (kept) =>
       decide(parameters, kept, (sources = await open(parameters, kept))),
     );
     sources ??= await open(parameters, plan);
     const text = partsOf(parameters, sources, plan);
-    const contentSplit = reportedSplit(text.division, 'row');
+    // An evaluation trains nothing, but takes the shapes of its step from the training data.
+    const split = plan.evaluated ? 'validation' : wanted;
+    const contentSplit = reportedSplit(text.division, 'row', plan);
     const samplesOf = await program.samples(parameters, plan, text, split);
     const trainingDocuments = split === 'training' ? plan.trainingDocuments : null;
     if (trainingDocuments !== null)
@@ -217,11 +226,17 @@ async function locateSources(
 function partsOf(
   parameters: Parameters,
   sources: OpenedSource[],
-  { split: rule, cutsRows, usualLength, sequenceLength }: Omit<TextPlan, 'maxDocuments' | 'trainingDocuments'>,
+  {
+    split: rule,
+    cutsRows,
+    usualLength,
+    sequenceLength,
+    evaluated,
+  }: Omit<TextPlan, 'maxDocuments' | 'trainingDocuments'>,
 ): OpenedText & { division: Division } {
-  const data = sources.filter(({ isValidation }) => !isValidation);
+  const data = dividedAmong(sources, evaluated);
   const corpora = data.map(({ corpus }) => corpus);
-  const size = validationSizeOf(parameters);
+  const size = evaluated?.size ?? validationSizeOf(parameters);
   const maxLength = cutsRows ? Infinity : Math.max(usualLength, sequenceLength);
   const key = ['division', corpora.map(({ checksum, numRows }) => [checksum, numRows]), size, rule, maxLength];
   const division = sharedAcrossThreads(JSON.stringify(key), () => {
@@ -236,6 +251,7 @@ function partsOf(
   });
   const partsIn = (split: Split) =>
     data.flatMap((opened, at): TextPart[] => {
+      if (split === 'validation' && size === 0) return [];
       const hashes = division.hashes[at]!;
       const includes = (row: number) => splitOf(division, hashes[row]!) === split;
       const weight = split === 'training' ? opened.source.weight : undefined;
@@ -245,29 +261,34 @@ function partsOf(
         ? []
         : [{ ...opened, name: `${split} data${opened.suffix}`, includes, weight }];
     });
-  const separate = sources.slice(data.length).map((opened) => ({
-    ...opened,
-    name: `validation data${opened.suffix}`,
-    includes: () => true,
-    weight: opened.source.weight,
-  }));
-  return {
-    sources,
-    division,
-    training: partsIn('training'),
-    validation: separate.length > 0 ? separate : partsIn('validation'),
-  };
+  const whole = sources
+    .filter(({ isValidation }, at) => isValidation || evaluated?.uses[at] === 'all')
+    .map((opened) => ({
+      ...opened,
+      name: `validation data${opened.suffix}`,
+      includes: () => true,
+      weight: opened.isValidation ? opened.source.weight : undefined,
+    }));
+  const placeOf = (part: TextPart) => sources.findIndex(({ files }) => files === part.files);
+  const validation = [...whole, ...partsIn('validation')].sort((a, b) => placeOf(a) - placeOf(b));
+  return { sources, division, training: evaluated ? validation : partsIn('training'), validation };
+}
+
+/** The sources of `data`, except those of an evaluation that need no split. */
+function dividedAmong(sources: readonly OpenedSource[], evaluated: DataPlan['evaluated']): OpenedSource[] {
+  const uses = evaluated?.uses ?? [];
+  return sources.filter(({ isValidation }, at) => !isValidation && uses[at] !== 'all' && uses[at] !== 'unused');
 }
 
 function sampleOptionsOf(
   { name, files, tokenizer, includes, corpus, isValidation }: TextPart,
   split: Split,
   { sources, division }: OpenedText & { division: Division },
-  { sequenceLength, cutsRows }: TextPlan,
+  { sequenceLength, cutsRows, evaluated }: TextPlan,
 ): SampleOptions {
   const options = { name, files: files.map((file) => file.name), tokenizer, padId: 0, includes, sequenceLength };
-  if (!isValidation) return { ...options, neverCuts: !cutsRows, isHeldOut: split === 'validation' };
-  const prompts = sortedHashes(sources.flatMap((each) => (each.isValidation ? [] : [each.corpus.promptHashes])));
+  if (!isValidation) return { ...options, neverCuts: !cutsRows, isHeldOut: split === 'validation' && !evaluated };
+  const prompts = sortedHashes(dividedAmong(sources, evaluated).map((each) => each.corpus.promptHashes));
   const trainedRows = corpus.splitHashes.filter((hash) => includesHash(division.sorted, hash)).length;
   const trainedPrompts = corpus.promptHashes.filter((hash) => includesHash(prompts, hash)).length;
   return { ...options, neverCuts: !cutsRows, trainedRows, trainedPrompts };

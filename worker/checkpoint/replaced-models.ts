@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { isS3, joinLocation } from '../io/storage/location.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
 import { codeOf } from '../io/storage/storage-error.ts';
-import { entryFiles, listModelFolder } from '../program/pretrained.ts';
+import { entryFiles, listModelFolder, referenceFolder } from '../program/pretrained.ts';
 import { readJson } from './file.ts';
 import { jobDirectory, jobFileName } from './job-directory.ts';
 import { type JobFile, listJobs } from './jobs.ts';
@@ -112,7 +112,8 @@ async function exportsIn(directory: string, namespace: string, storage: Storage)
   const names = await storage.list(joinLocation(directory, 'models', namespace));
   const latest = names.map((name) => modelDirectory(directory, { namespace, name }));
   const former = jobs.map(({ uid }) => keptModelDirectory(directory, uid));
-  return [...latest, ...former].flatMap((folder) => [folder, joinLocation(folder, 'best')]);
+  const parts = ['', 'best'].flatMap((part) => [part, joinLocation(part, referenceFolder)]);
+  return [...latest, ...former].flatMap((folder) => parts.map((part) => joinLocation(folder, part)));
 }
 
 const adapterConfig = z.looseObject({ base_model_name_or_path: z.string() });

@@ -1,5 +1,5 @@
 import type { LayerTree } from '../layers/layer-tree.ts';
-import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
+import { originOf, type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import type { Layer } from './layers.ts';
 import { referenceName } from './weight-names.ts';
 
@@ -25,7 +25,9 @@ export function pretrainedParts({ members, weights: all }: LayerTree): Pretraine
 
   const reference = infos.find((info) => !layersOf.get(info)!.some(isTrained));
   const policy = infos.find((info) => info !== reference)!;
-  if (infos.length > 2 || reference?.source === undefined || !isSame(reference.source, policy.source)) {
+  const referenceAdapter = reference?.referenceAdapter;
+  const hasSameBase = referenceAdapter !== undefined || isSame(reference?.source, policy.source);
+  if (infos.length > 2 || reference?.source === undefined || !hasSameBase) {
     const supported = 'a second one must come from the same fromPretrained, and have trainable = false';
     throw new Error(`it contains several Hugging Face models; ${supported}`);
   }
@@ -40,7 +42,9 @@ export function pretrainedParts({ members, weights: all }: LayerTree): Pretraine
       ),
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
-  const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
+  const hasSameFile = (mapping: WeightMapping) => referenceAdapter === undefined || originOf(mapping) === 'base';
+  const isShared = (mapping: WeightMapping) =>
+    frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name)) && hasSameFile(mapping);
   // QLoRA does not quantize the trained model's `modulesToSave`. Do not quantize these modules in the reference model
   // either, so that both models start with equal weights.
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
@@ -57,7 +61,7 @@ export function pretrainedParts({ members, weights: all }: LayerTree): Pretraine
       };
     });
   return {
-    info: { ...policy, weights: [...policy.weights, ...own] },
+    info: { ...policy, ...(referenceAdapter && { referenceAdapter }), weights: [...policy.weights, ...own] },
     referenceLayers: new Set(layersOf.get(reference)),
     shared: new Set(reference.weights.filter(isShared).map(({ name }) => name)),
   };

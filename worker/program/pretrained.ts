@@ -168,6 +168,8 @@ export interface Lineage {
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
   /** No row with a lower hash has been trained on, by any stage. See worker/data/content-split.ts. */
   lowestTrainedHash?: number | undefined;
+  /** The same boundary for each source that a stage has trained on, by the digest of its rows. */
+  trainedData?: Readonly<Record<string, number>> | undefined;
 }
 
 export const lineageKey = '_hayate';
@@ -182,6 +184,7 @@ const lineageSchema = z.object({
     .optional()
     .catch(undefined),
   lowestTrainedHash: z.number().optional().catch(undefined),
+  trainedData: z.record(z.string(), z.number()).optional().catch(undefined),
 });
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
@@ -241,6 +244,8 @@ export interface PretrainedInfo {
   /** The settings of `config` that the base model's config.json does not have. Checkpoints of 0.7.0 lack the field. */
   overriddenSettings?: readonly string[] | undefined;
   frozenEndToken?: FrozenEndToken | undefined;
+  /** Set if the reference model has the adapter in {@link referenceFolder}, or none, in place of that of `source`. */
+  referenceAdapter?: 'stored' | 'none' | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
 }
@@ -315,8 +320,11 @@ const namedTemplate = new RegExp(String.raw`^${templateFolder}/[^/\\\p{Cc}]+\.ji
  */
 export const entryFiles = ['model.safetensors.index.json', 'model.json', 'config.json', 'adapter_config.json'];
 
+/** The subfolder with the adapter that DPO has started from, and so has used as its reference. TRL writes it too. */
+export const referenceFolder = 'ref';
+
 /** No other subfolder of a model is read. */
-export const copiedFolders = [templateFolder, poolingFolder];
+export const copiedFolders = [templateFolder, poolingFolder, referenceFolder];
 
 /** Whether a file of a pretrained model is copied into checkpoints and exports. */
 export const isCopiedFile = (name: string) => copiedFiles.includes(name) || namedTemplate.test(name);

@@ -4,6 +4,7 @@ import type { ProblemType } from '../../program/pretrained.ts';
 import type { ContentSplit } from '../content-split.ts';
 import type { TextFormat } from '../corpus/documents.ts';
 import type { TrainingText } from '../scope.ts';
+import { evaluatedRowsSchema } from './evaluated-rows.ts';
 import type { SplitRule } from './split.ts';
 
 /*
@@ -18,6 +19,10 @@ export const dataPlanSchema = z
     rows: z.string(),
     /** A digest of each source's tokens, in the order of `layouts`. An export records them. */
     sourceDigests: z.array(z.string()),
+    /** A digest of the rows of each source of `data`, by which an evaluation knows what the model has trained on. */
+    contentDigests: z.array(z.string()),
+    /** Set if the job has `steps: 0`. */
+    evaluated: evaluatedRowsSchema,
     /** The layouts of the sources of `data`, followed by those of `validationData`. */
     layouts: z.array(z.object({ formats: z.array(z.string<TextFormat>()), hasChats: z.boolean() })),
     /** The default length is at most this long, unless many rows are longer. */
@@ -86,7 +91,7 @@ export function describePlan({ layouts, sequenceLength, task, trainedTokenIds = 
     maxRows && `at most ${formatCount(maxRows, 'sequence')} in a sample`,
     task && `${task.problemType} with ${formatCount(task.outputs.length, 'output')}`,
     task?.scale && 'the head learns standardized scores',
-    'held out by the hash of the content',
+    plan.evaluated?.size !== 0 && 'held out by the hash of the content',
     trainedTokenIds.length > 0 && `LoRA also trains ${formatCount(trainedTokenIds.length, 'token')}`,
   ];
   return `data plan: ${parts.filter(Boolean).join('; ')}`;

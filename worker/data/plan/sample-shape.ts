@@ -18,6 +18,8 @@ export interface ShapeSettings {
   /** By default, rows are packed too, but not so tightly that a job has too few steps. */
   packing: boolean | undefined;
   length: Length | undefined;
+  /** Whether even a few very long rows raise the length, as in an evaluation of a whole file. */
+  keepsOutliers?: boolean;
 }
 
 /** The rows of one source that belong to a split. */
@@ -43,7 +45,9 @@ export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], 
   const isText = corpora.every(({ formats }) => formats.join() === 'text');
   const { usualLength = Math.min(usualLengths[isText ? 'text' : 'rows'], contextLength, cutLength ?? Infinity) } = kept;
   const { cutsRows = cutLength !== undefined } = kept;
-  const longest = cutsRows ? undefined : longestToFit(corpora.map(rowLengthsOf), usualLength, contextLength);
+  const longest = cutsRows
+    ? undefined
+    : longestToFit(corpora.map(rowLengthsOf), usualLength, contextLength, settings.keepsOutliers ? 0 : maxOutlierShare);
   const sequenceLength =
     longest === undefined
       ? Math.min(usualLength, roundedUp(Math.max(...corpora.map(longestOf))))
@@ -129,7 +133,12 @@ const maxOutlierShare = 0.01;
  * left out, because a cut chat loses its answer, and the two sides of a cut pair can be equal.
  * @param sources for each source, the length that each row needs, or 0 if the row needs none
  */
-function longestToFit(sources: readonly Uint32Array[], usualLength: number, contextLength: number) {
+function longestToFit(
+  sources: readonly Uint32Array[],
+  usualLength: number,
+  contextLength: number,
+  outlierShare: number,
+) {
   let rows = 0;
   let longRows = 0;
   let longest = 0;
@@ -143,7 +152,7 @@ function longestToFit(sources: readonly Uint32Array[], usualLength: number, cont
     // A small source of long rows is in the mixture on purpose.
     losesSource ||= long.length > count / 2;
   }
-  return longest > 0 && (longRows > maxOutlierShare * rows || losesSource) ? longest : undefined;
+  return longest > 0 && (longRows > outlierShare * rows || losesSource) ? longest : undefined;
 }
 
 /** Lists the powers of two, and the lengths halfway between them, that are below `sequenceLength` and leave a row. */

@@ -2,8 +2,10 @@ import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../../checkpoint/frozen.ts';
+import { withTrainedData } from '../../data/plan/evaluated-rows.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
+import { referenceName } from '../../graph/weight-names.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
@@ -20,6 +22,7 @@ import {
   originOf,
   type PretrainedInfo,
   quantizedMatrices,
+  referenceFolder,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { listNames } from '../files/initial-weights.ts';
@@ -60,7 +63,9 @@ import {
 /** Whether an export must replace or delete the existing file `name`, so that transformers loads no stale file. */
 export function isReplaced(name: string): boolean {
   return (
-    /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
+    /^(adapter_|base_|ref\/adapter_)?(config\.json|model\.safetensors)$/.test(name) ||
+    name === indexName ||
+    shardPattern.test(name)
   );
 }
 
@@ -178,48 +183,66 @@ function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => O
   };
 }
 
-function withLineage(config: PretrainedInfo['config'], given: Lineage, { history }: TrainedModel) {
+function withLineage(config: PretrainedInfo['config'], given: Lineage, { history, identity }: TrainedModel) {
   const trained = [lineageOf(config), history].flatMap((each) => each?.lowestTrainedHash ?? []);
-  const lineage = { ...given, lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained) };
+  const digests = identity?.dataPlan?.contentDigests;
+  const lineage = {
+    ...given,
+    lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained),
+    trainedData: withTrainedData(lineageOf(config).trainedData, digests, history?.lowestTrainedHash),
+  };
   const isEmpty = Object.values(lineage).every((value) => value === undefined);
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-/**
- * Returns the files of a PEFT adapter. The files hold every weight that differs from the base model, including weights
- * that were frozen in this job.
- */
+/** Returns the files of a PEFT adapter, and those of the adapter that DPO has used as its reference. */
 async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
-  const { tensors } = model;
-  const { source, config, adapterConfig } = pretrained;
+  const { source, config } = pretrained;
+  const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
+  const baseFiles = source?.commit === undefined ? model.identity?.baseFiles : undefined;
+  const located = await model.base?.locate();
+  const moved = located !== model.base?.location && { base_model_name_or_path: located };
+  // An adapter is a single file, because PEFT cannot read shards.
+  const filesIn = async (folder: string, weights: readonly WeightMapping[]) => [
+    safetensorsFile(
+      `${folder}adapter_model.safetensors`,
+      await adapterStateDict(model, pretrained, weights),
+      { format: 'pt' },
+      options,
+    ),
+    jsonFile(`${folder}adapter_config.json`, { ...exportedAdapterConfig(pretrained), ...moved }),
+  ];
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
+  const byName = new Map(pretrained.weights.map((mapping) => [mapping.name, mapping]));
+  // The reference model shares those weights with the trained model of which it has no copy.
+  const ofReference = weights.map((mapping) => byName.get(referenceName(mapping.name)) ?? mapping);
+  const hasReference = ofReference.some(({ isReference, role }) => isReference && role === 'adapter');
+  return [
+    ...(await filesIn('', weights)),
+    ...(hasReference ? await filesIn(`${referenceFolder}/`, ofReference) : []),
+    // Save the base model's config as base_config.json. If the file were named config.json, transformers would mistake
+    // the adapter's folder for a full model.
+    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles }, model)),
+  ];
+}
+
+/** Returns every weight that differs from the base model, including weights that were frozen in this job. */
+async function adapterStateDict(model: TrainedModel, pretrained: PretrainedInfo, weights: readonly WeightMapping[]) {
   const origin = originIn(model);
   const keyInAdapter = peftKeys(weights);
   const entries: ModelTensor[] = [];
   for (const mapping of weights.filter((each) => each.role !== 'backbone' || origin(each) !== 'base')) {
     const parameters = mapping.adapterKeys ?? mapping.keys;
     const keys = mapping.role === 'adapter' ? parameters : parameters.map(keyInAdapter);
-    const stored = tensors.get(mapping.name)!;
+    const stored = model.tensors.get(mapping.name)!;
     entries.push(...(await toStateDict({ ...mapping, keys }, stored)));
     // If a saved embedding is tied to the output head, PEFT also expects it under the head's key.
-    const isSharedWithHead = adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
+    const isSharedWithHead = pretrained.adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
     if (isSharedWithHead) entries.push({ ...stored, name: 'lm_head.weight' });
   }
   const rename = exportedName(pretrained.isBackbone, weights[0]?.name);
   const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + rename(entry.name) }));
-  const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
-  const quantization = [...quantizedMatrices(pretrained).values()][0]?.format;
-  const baseFiles = source?.commit === undefined ? model.identity?.baseFiles : undefined;
-  const located = await model.base?.locate();
-  const moved = located !== model.base?.location && { base_model_name_or_path: located };
-  return [
-    // The adapter is a single file, because PEFT cannot read shards.
-    safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
-    // Save the base model's config as base_config.json. If the file were named config.json, transformers would mistake
-    // the adapter's folder for a full model.
-    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles }, model)),
-    jsonFile('adapter_config.json', { ...exportedAdapterConfig(pretrained), ...moved }),
-  ];
+  return [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
 }
 
 /** Returns a function that maps a parameter name to its key in PEFT, which adds `.base_layer` to adapted modules. */

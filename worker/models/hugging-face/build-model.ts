@@ -43,7 +43,9 @@ export interface BuildOptions {
   packed?: boolean;
   /** If `packed` is set, the maximum number of documents per sample. See `multiHeadAttention`. Default: no limit. */
   maxDocuments?: number | undefined;
-  /** If `packed` is set, the most tokens of one document. A sample may then exceed the context. Default: the sample's. */
+  /**
+   * If `packed` is set, the most tokens of one document. A sample may then exceed the context. Default: the sample's.
+   */
   maxDocumentLength?: number | undefined;
   /**
    * Builds a classifier with these class names, in the order of their label ids. If the pretrained head has other class
@@ -62,8 +64,8 @@ export interface BuildOptions {
   scoredInputs?: ScoredInputs;
   /**
    * `none` builds only the backbone, which outputs the last hidden states, and exports as `AutoModel`. `new`
-   * initializes a classifier's last layer afresh. Default: a classifier if `labels` is set, and otherwise the head of the
-   * model.
+   * initializes a classifier's last layer afresh. Default: a classifier if `labels` is set, and otherwise the head of
+   * the model.
    */
   head?: 'none' | 'new';
   /**
@@ -131,7 +133,13 @@ export function fromConfig(config: Json): ModelBuilder {
 export interface ModelOrigin
   extends Pick<
     PretrainedInfo,
-    'source' | 'weightsBytes' | 'growsEmbeddings' | 'hasOwnStopTokens' | 'overriddenSettings' | 'files'
+    | 'source'
+    | 'weightsBytes'
+    | 'growsEmbeddings'
+    | 'hasOwnStopTokens'
+    | 'overriddenSettings'
+    | 'files'
+    | 'referenceAdapter'
   > {
   /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;

@@ -132,7 +132,7 @@ const sizeOf = async (path: string) => (await defaultStorage.stat(path))?.bytes 
 export async function digestWeights({ names, fetch }: Pick<Repository, 'names' | 'fetch'>): Promise<string> {
   // Leave adapter files out of the digest. A job may export its adapter into the folder of its base model, and that
   // export must not change the base model's digest.
-  const weights = names.filter((file) => isWeights(file) && !file.startsWith('adapter_')).sort();
+  const weights = names.filter((file) => isWeights(file) && !file.startsWith('adapter_') && !file.includes('/')).sort();
   return digestOf(await Array.fromAsync(await fetch(weights), sampleBlocks));
 }
 

@@ -7,6 +7,7 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';
 import {
+  type Lineage,
   lineageOf,
   type ModelLocation,
   type PretrainedSource,
@@ -19,7 +20,7 @@ import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import type { LoraConfig } from './architectures/lora-targets.ts';
-import { buildModel, type ModelBuilder, scoreScaleKey, scoreScaleSchema } from './build-model.ts';
+import { buildModel, type ModelBuilder, type ModelOrigin, scoreScaleKey, scoreScaleSchema } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { needsTraining } from './end-token-row.ts';
 import { findEndToken, findNewEndToken } from './frozen-end-token.ts';
@@ -191,11 +192,11 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   };
   let files: Record<string, string> | undefined;
   const builderFor =
-    (tokens: TrainableTokens): ModelBuilder['build'] =>
+    (tokens: TrainableTokens, changes?: Partial<ModelOrigin>): ModelBuilder['build'] =>
     (tf, buildOptions) => {
       files ??= packFiles();
       const built = buildOptions?.labels === undefined ? config : withoutTask(config, options.config);
-      return buildModel(tf, built, { ...origin, trainableTokens: tokens, files }, buildOptions);
+      return buildModel(tf, built, { ...origin, ...changes, trainableTokens: tokens, files }, buildOptions);
     };
   const model: PretrainedModel = {
     config: config.settings,
@@ -207,8 +208,20 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       imageTransforms(name, readProcessor(), Number(config.settings['image_size']), augment),
     build: builderFor(trainableTokens),
   };
-  families.set(model, classesOfFamily(config));
-  scoreScales.set(model, scoreScaleSchema.safeParse(config.json[scoreScaleKey]).data);
+  const hasReference = adapter !== undefined && hasWeights(adapter.repository, 'reference');
+  const withoutAdapter = { source: { ...source, adapter: undefined }, tensors: listed && { base: listed.tensors } };
+  internals.set(model, {
+    classes: classesOfFamily(config),
+    scoreScale: scoreScaleSchema.safeParse(config.json[scoreScaleKey]).data,
+    lineage: lineageOf(config.json),
+    reference: adapter && {
+      hasAdapter: hasReference,
+      build: builderFor(
+        trainableTokens,
+        hasReference ? { referenceAdapter: 'stored' } : { ...withoutAdapter, referenceAdapter: 'none' },
+      ),
+    },
+  });
   if (hasTokenizer && adapter === undefined && !config.architecture.hasNormalizedEmbedding) {
     const withRows = (ids: number[]) => builderFor(trainableTokensOf(config, trainableTokens, ids));
     rowTrainers.set(model, { source, trainedIds: trainableTokens.head, withRows });
@@ -216,15 +229,20 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   return model;
 }
 
-const families = new WeakMap<PretrainedModel, ReturnType<typeof classesOfFamily>>();
+/** What the built-in programs know about a model, beyond the public `PretrainedModel`. */
+interface Internals {
+  /** The classes that transformers has for the model's family. */
+  classes: ReturnType<typeof classesOfFamily>;
+  /** The scale of the scores that an earlier job has trained the model's head on, if it has standardized them. */
+  scoreScale: ScoreScale | undefined;
+  lineage: Lineage;
+  /** For an adapter, builds its base model, with the adapter that DPO has started from if there was one. */
+  reference: (ModelBuilder & { hasAdapter: boolean }) | undefined;
+}
 
-/** The classes that transformers has for a model's family. They are no part of the public `PretrainedModel`. */
-export const classesOfModel = (model: PretrainedModel) => families.get(model)!;
+const internals = new WeakMap<PretrainedModel, Internals>();
 
-const scoreScales = new WeakMap<PretrainedModel, ScoreScale | undefined>();
-
-/** The scale of the scores that an earlier job has trained the model's head on, if it has standardized them. */
-export const scoreScaleOf = (model: PretrainedModel): ScoreScale | undefined => scoreScales.get(model);
+export const internalsOf = (model: PretrainedModel): Internals => internals.get(model)!;
 
 interface RowTrainer {
   source: ModelLocation;
@@ -256,7 +274,9 @@ export async function untrainedMarkers(model: PretrainedModel, lora: LoraConfig 
   return isUntrained ? [...frozen.markers.keys()] : [];
 }
 
-/** Returns a `build` that also trains the rows of the markers, as `addedTokens` would, if `tokenIds` has the end token. */
+/**
+ * Returns a `build` that also trains the rows of the markers, as `addedTokens` would, if `tokenIds` has the end token.
+ */
 export function withTrainedMarkers(
   model: PretrainedModel,
   lora: LoraConfig | undefined,

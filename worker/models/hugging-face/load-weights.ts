@@ -2,6 +2,7 @@ import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/sta
 import { areFinite } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { formatBytes } from '../../format.ts';
+import { referenceName } from '../../graph/weight-names.ts';
 import {
   type ModelLocation,
   type PretrainedInfo,
@@ -52,7 +53,7 @@ export async function matchInitialWeights(info: PretrainedInfo, layout: StateLay
   const source = info.source!;
   const base = await openChecked(source, 'model');
   const adapter = source.adapter && (await openChecked(source.adapter, 'adapter'));
-  const match = matchOrRefuse(info, layout, { base, adapter });
+  const match = await withReferenceWeights(info, layout, base, matchOrRefuse(info, layout, { base, adapter }));
   await requireEqualTies(info, match, adapter);
 
   const carried = match.table.withFate('copied').filter((tensor) => adapter?.includes(tensor));
@@ -69,6 +70,26 @@ export async function matchInitialWeights(info: PretrainedInfo, layout: StateLay
     unused: [],
     notes: await notesOn(info, match, carried),
   };
+}
+
+/** If the reference model has another adapter than the trained model, or none, matches its own weights again. */
+async function withReferenceWeights(
+  info: PretrainedInfo,
+  layout: StateLayout,
+  base: readonly FileTensor[],
+  match: TensorMatch,
+): Promise<TensorMatch> {
+  if (info.referenceAdapter === undefined) return match;
+  const adapter =
+    info.referenceAdapter === 'stored' ? await openChecked(info.source!.adapter!, 'reference') : undefined;
+  const weights = new Map(match.weights);
+  for (const [name, weight] of matchOrRefuse(info, layout, { base, adapter }).weights) {
+    if (!weight.mapping.isReference) continue;
+    // Both adapters have the same keys, so the loader would take their values for equal.
+    const source = weight.source && { ...weight.source, storedAs: referenceName(String(weight.source.storedAs)) };
+    weights.set(name, { ...weight, source });
+  }
+  return { ...match, weights };
 }
 
 /** Runs the checks of {@link matchInitialWeights} that need only the file headers, without downloading weights. */

@@ -9,7 +9,7 @@ import { HubCache } from '../../io/hub/cache.ts';
 import { readConfined } from '../../io/local-files.ts';
 import { askRank0 } from '../../io/rank0.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
-import type { ModelLocation } from '../../program/pretrained.ts';
+import { type ModelLocation, referenceFolder } from '../../program/pretrained.ts';
 import {
   isFloatType,
   parseSafetensors,
@@ -33,6 +33,7 @@ import { type DownloadProgress, maxBytesOf, type Repository } from './repository
 export const weightsFiles = {
   model: ['model.safetensors', 'model.safetensors.index.json'],
   adapter: ['adapter_model.safetensors'],
+  reference: [`${referenceFolder}/adapter_model.safetensors`],
 };
 export type WeightsKind = keyof typeof weightsFiles;
 
