@@ -4,7 +4,7 @@ import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { version } from '@hayate/crds/version.ts';
 import { gpuModels } from '@hayate/worker/engine/gpu-models.ts';
 import type { Terminal } from './output.ts';
-import { type Override, parseOverride } from './overrides.ts';
+import { type Override, parseOverride, parseValue } from './overrides.ts';
 
 export const defaultDirectory = '.hayate';
 /** The port is fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
@@ -50,6 +50,13 @@ function modelFormat(text: string): (typeof modelFormats)[number] {
   const suggestion = nearest(text, modelFormats);
   const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
   throw new InvalidArgumentError(`Expected tfjs, safetensors or huggingface.${hint}`);
+}
+
+/** Parses a location, or a source in the YAML of a manifest. */
+function dataSource(text: string): { path: string } {
+  const given = text.startsWith('{') ? (parseValue(text) as { path?: unknown }) : { path: string(text) };
+  const { path } = given;
+  return typeof path === 'string' ? { ...given, path } : invalid('a location, or { path: OWNER/NAME, split: test }');
 }
 
 const files = new Argument('<files...>', 'YAML or JSON manifests; a file may contain several documents');
@@ -127,6 +134,32 @@ function defineCommands(program: Command) {
       .addArgument(files)
       .addOption(set)
       .addOption(json('event'))
+      .addOption(context)
+      .addOption(namespace),
+    evaluate: command(
+      'evaluate',
+      'job.yaml --data test.jsonl',
+      "Score a finished job's model on new data",
+      'Runs a copy of each fine-tuning job, with steps: 0, model: job:NAME and the name NAME-eval. It scores every row ' +
+        "of --data, which it reads with the job's format and columns. Without --data, it scores the job's validation data.",
+      'Repeat any --set that the job was trained with. On a cluster, the name gets a random suffix, and --data must ' +
+        "be a URL or an absolute path on the pods' volumes.",
+      trainingExitStatus,
+    )
+      .addArgument(files)
+      .addOption(
+        new Option(
+          '--data <source>',
+          'a file, folder or URL, or a source such as "{ path: OWNER/NAME, split: test }"; repeat it for several',
+        ).argParser((text, earlier: { path: string }[] | undefined) => [...(earlier ?? []), dataSource(text)]),
+      )
+      .option('--job <name>', 'evaluate only this job of the files', string)
+      .option('--model <model>', 'score this model instead, such as the base model, or the folder of an export', string)
+      .option('--submit', 'run on the cluster; --context and --namespace imply it', false)
+      .option('--print', 'only print the manifest, for kubectl apply', false)
+      .addOption(set)
+      .addOption(json('event'))
+      .addOption(directory)
       .addOption(context)
       .addOption(namespace),
     up: command(

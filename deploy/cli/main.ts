@@ -3,7 +3,7 @@ import { Redactor } from '@hayate/crds/redact.ts';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import { formatCount } from '@hayate/worker/format.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
-import { type ParsedCommand, parseCommand } from './command.ts';
+import { type CommandOf, type ParsedCommand, parseCommand } from './command.ts';
 import { CommandError } from './command-error.ts';
 import { escapeControlCharacters } from './control-characters.ts';
 import { init } from './init.ts';
@@ -47,6 +47,10 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
         ? 2
         : (await import('./submit/submit.ts')).submit({ ...command, ...read }, terminal, signal, process.env);
     }
+    case 'evaluate': {
+      const read = readJobs(command, terminal, () => true);
+      return read === undefined ? 2 : evaluate(command, read, terminal, signal);
+    }
     case 'up':
       return (await import('./up.ts')).up(command, terminal, signal, await gpusFor([]));
     case 'validate': {
@@ -80,6 +84,22 @@ async function trainLocally(request: TrainRequest, terminal: Terminal, signal: A
   for (const warning of (await import('@hayate/worker/install/prepare.ts')).upgradeWarnings(process.env))
     terminal.writeError(`hayate: ${warning}\n`);
   return (await import('./train.ts')).train(request, terminal, signal, await gpusFor(request.jobs));
+}
+
+async function evaluate(
+  command: CommandOf<'evaluate'>,
+  { jobs, configuration }: Manifests,
+  terminal: Terminal,
+  signal: AbortSignal,
+): Promise<number> {
+  const { evaluationsOf, isForCluster, manifestText } = await import('./evaluate/evaluate.ts');
+  const request = { ...command, jobs: evaluationsOf(command, jobs, terminal.cwd), configuration };
+  if (command.print) {
+    terminal.write(manifestText(request.jobs));
+    return 0;
+  }
+  if (isForCluster(command)) return (await import('./submit/submit.ts')).submit(request, terminal, signal, process.env);
+  return trainLocally({ ...request, kind: 'run', keep: false }, terminal, signal);
 }
 
 async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {

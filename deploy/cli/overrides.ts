@@ -28,7 +28,8 @@ export function parseOverride(text: string): Override | undefined {
   return { path: path[0] === 'spec' || path[0] === 'metadata' ? path : ['spec', ...path], value };
 }
 
-function parseValue(source: string): unknown {
+/** @throws InvalidArgumentError unless `source` is one YAML value */
+export function parseValue(source: string): unknown {
   const [document, ...others] = parseYaml(source);
   if (document === undefined || others.length > 0)
     throw new InvalidArgumentError(`Expected one YAML value. For a string, write ${JSON.stringify(source)}.`);
