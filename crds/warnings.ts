@@ -28,6 +28,7 @@ export const warningConditions = {
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',
   CompletionsCut: 'WorkerWarning',
+  ResultsNotStored: 'WorkerWarning',
   TokensNotStored: 'WorkerWarning',
   TokensNotDeleted: 'WorkerWarning',
   /** Only a worker of 0.7 warns of this. A newer worker fails. */

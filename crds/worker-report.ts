@@ -281,8 +281,14 @@ export const finalReport = z.object({
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),
-  /** The training report with the sample completions, which the page in `model` lacks. */
+  /** The report with the sample completions and the worst rows, which the page in `model` lacks. */
   privatePage: z.string().optional(),
+  /** The file with the result of each row in the last validation. */
+  rowResults: z.string().optional(),
+  /** The metrics of each source in the last validation, if it has several. */
+  sources: z
+    .array(z.object({ source: z.int(), name: z.string(), metrics: z.record(z.string(), z.number()) }))
+    .optional(),
   /** Describes a fine-tuned Hugging Face model. Only rank 0 sets this field. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
   /** The text that the model generated for the first prompt, before training and most recently. */

@@ -30,7 +30,7 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
 /** Resolves symlinks in the report's paths, because a later job of the same name would point them at its own files. */
 function withRealPaths(report: FinalReport): FinalReport {
   const resolved = { ...report };
-  for (const field of ['model', 'privatePage'] as const) {
+  for (const field of ['model', 'privatePage', 'rowResults'] as const) {
     const path = report[field];
     if (path !== undefined && existsSync(path)) resolved[field] = realpathSync(path);
   }

@@ -1,15 +1,18 @@
 import { z } from 'zod';
 import { pairedSamples } from '../data/corpus/samples.ts';
 import { ignoreIndex } from '../data/corpus/sequence.ts';
+import { pairOutcome, sumOf } from '../data/results/outcomes.ts';
+import type { ScoredDataset } from '../data/results/row-result.ts';
 import { addSummary } from '../data/scope.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { crossEntropies } from '../graph/loss/cross-entropy.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { internalsOf, type PretrainedModel } from '../models/hugging-face/from-pretrained.ts';
-import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { defineTraining } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { checkPrompts, completionParameters, completionsOf, promptRowsOf } from './sample-completions.ts';
 import { onlyEvaluates } from './shared-plan.ts';
 import { openChatTokenizer, openLanguageModel, pairOptions, textData, textParameters } from './text.ts';
 
@@ -17,6 +20,7 @@ const schema = textParameters.extend({
   chatTemplate: z.string().optional(),
   attentionDropout: z.literal(0, 'must be 0, because DPO compares the model with its reference').default(0),
   beta: z.number().positive().default(0.1),
+  ...completionParameters,
 });
 type Parameters = z.output<typeof schema>;
 
@@ -30,9 +34,9 @@ const data = textData<Parameters>({
     format: 'preference',
   }),
   settings: async () => ({ packing: true }),
-  async decide(parameters) {
+  async decide(parameters, opened) {
     if (onlyEvaluates()) addSummary(`reference: ${describeReference(await openLanguageModel(parameters))}`);
-    return {};
+    return { promptRows: promptRowsOf(opened) };
   },
   samples:
     async ({ beta }) =>
@@ -42,7 +46,7 @@ const data = textData<Parameters>({
 
 /** Direct preference optimization (Rafailov et al., 2023) with the sigmoid loss, like TRL's `DPOTrainer`. */
 export default defineTraining<Parameters, Targets, Logits>({
-  parameters: schema.superRefine(checkCombinations),
+  parameters: schema.superRefine(checkCombinations).superRefine(checkPrompts),
   model: async (tf, parameters) => {
     const model = await openLanguageModel(parameters);
     const { shape, evaluated } = await data.plan(parameters);
@@ -76,8 +80,17 @@ export default defineTraining<Parameters, Targets, Logits>({
     ],
     onStart: true,
     schedule: validationSchedule,
+    rowOutputs: 'crossEntropies',
+    completions: (parameters) => completionsOf(parameters, data, (tf, length) => buildPolicy(tf, parameters, length)),
   },
 });
+
+/** Builds the policy alone, to generate text. Its weights have the same names as in the model with the reference. */
+async function buildPolicy(tf: Tf, parameters: Parameters, sequenceLength: number) {
+  const model = await openLanguageModel(parameters);
+  const options = { sequenceLength, ...buildOptions(parameters) };
+  return model.build(tf, (await data.plan(parameters)).evaluated ? evaluationOptions(model, options) : options);
+}
 
 /** The reference is the model that training starts from. */
 function buildForTraining(tf: Tf, { build, isAdapter }: PretrainedModel, options: BuildOptions) {
@@ -89,12 +102,16 @@ function buildForTraining(tf: Tf, { build, isAdapter }: PretrainedModel, options
 /** The reference is the model that the adapter's training has started from. Both share the base model's weights. */
 function buildForEvaluation(tf: Tf, model: PretrainedModel, given: BuildOptions) {
   const { hasAdapter, build } = referenceOf(model);
-  const quantization = given.quantization ?? internalsOf(model).lineage.quantization;
-  const options = { ...given, quantization, lora: { ...given.lora, dropout: 0 } };
+  const options = evaluationOptions(model, given);
   return {
     reference: build(tf, { ...options, lora: hasAdapter ? options.lora : undefined }),
     policy: model.build(tf, options),
   };
+}
+
+function evaluationOptions(model: PretrainedModel, given: BuildOptions): BuildOptions {
+  const quantization = given.quantization ?? internalsOf(model).lineage.quantization;
+  return { ...given, quantization, lora: { ...given.lora, dropout: 0 } };
 }
 
 function referenceOf(model: PretrainedModel) {
@@ -117,11 +134,19 @@ function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Te
 }
 
 function withWeights(
-  { numSamples, getItem, chosenLengths }: ReturnType<typeof pairedSamples>,
+  { numSamples, getItem, chosenLengths, lengthOf, rowOf }: ReturnType<typeof pairedSamples>,
   beta: number,
-): IndexedDataset {
+): ScoredDataset {
   return {
     numSamples,
+    rowsOf({ index, outputs: [reference, policy] }) {
+      const rewardOf = (start: number, end: number) =>
+        beta * (sumOf(reference!.subarray(start, end)) - sumOf(policy!.subarray(start, end)));
+      const rejectedStart = chosenLengths[index]!;
+      return [
+        { ...rowOf(index), outcome: pairOutcome(rewardOf(0, rejectedStart), rewardOf(rejectedStart, lengthOf(index))) },
+      ];
+    },
     async getItem(index) {
       const { x, y } = await getItem(index);
       const rejectedStart = chosenLengths[index]!;

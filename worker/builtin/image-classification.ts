@@ -5,11 +5,13 @@ import { type LabelTable, labelSizesOf } from '../data/labels/label-table.ts';
 import { registerInput } from '../data/opened-inputs.ts';
 import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
 import { divide, type Split, splitOf } from '../data/plan/split.ts';
+import { classOutcome } from '../data/results/outcomes.ts';
+import type { ScoredDataset } from '../data/results/row-result.ts';
 import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
-import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { defineTraining } from '../program/define.ts';
 import {
   buildOptions,
   checkCombinations,
@@ -66,6 +68,7 @@ export default defineTraining({
     metrics: ['accuracy', 'confusionMatrix'],
     onStart: true,
     schedule: validationSchedule,
+    rowOutputs: 'scores',
   },
 });
 
@@ -88,7 +91,7 @@ async function decide(parameters: Parameters, { task, split = 'byClass' }: DataP
   return { ...content, task: { problemType, reading: 'class', outputs }, split } satisfies DataPlan;
 }
 
-async function dataset(wanted: Split, given: GivenParameters): Promise<IndexedDataset & { planned: PlannedData }> {
+async function dataset(wanted: Split, given: GivenParameters): Promise<ScoredDataset & { planned: PlannedData }> {
   const parameters = withLocations(given);
   const plan = await agreedPlan(given, (kept) => decide(parameters, kept));
   const { evaluated } = plan;
@@ -110,7 +113,7 @@ async function dataset(wanted: Split, given: GivenParameters): Promise<IndexedDa
   const includes = includesOf(table, isWhole ? 'training' : split);
   const rows = Uint32Array.from(table.labelIds.keys().filter(includes));
   const augment = parameters.augment === true && split === 'training';
-  const { getItem, digest, checkDepth } = open((await openImageModel(parameters)).imageTransforms({ augment }));
+  const { getItem, locate, digest, checkDepth } = open((await openImageModel(parameters)).imageTransforms({ augment }));
   if (digest !== undefined) registerInput('rows', () => digest(rows));
 
   const sizes = [...labelSizesOf(table, includes)];
@@ -143,5 +146,15 @@ async function dataset(wanted: Split, given: GivenParameters): Promise<IndexedDa
     const trained = [...labelSizesOf(data.table, includesOf(data.table, 'training'))];
     warnOfUnvalidatedClasses(parameters, 'image', classes, { training: [trained], validation: [sizes] });
   }
-  return { numSamples: rows.length, getItem: (index, random) => getItem(rows[index]!, random), classes, planned };
+  const rowsOf: ScoredDataset['rowsOf'] = ({ index, outputs: [logits] }) => {
+    const row = rows[index]!;
+    return [{ index, place: locate(row), outcome: classOutcome(classes, table.labelIds[row]!, logits!) }];
+  };
+  return {
+    numSamples: rows.length,
+    getItem: (index, random) => getItem(rows[index]!, random),
+    rowsOf,
+    classes,
+    planned,
+  };
 }

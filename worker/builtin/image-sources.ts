@@ -12,7 +12,7 @@ import {
   loadImage,
 } from '../data/image/folder.ts';
 import { hasOnlyParquet, subdirectories } from '../data/image/listing.ts';
-import { findImageColumns, placeOf, readImage, unpackImages } from '../data/image/parquet.ts';
+import { findImageColumns, locateImage, placeOf, readImage, unpackImages } from '../data/image/parquet.ts';
 import { applyTransforms } from '../data/image/pipeline.ts';
 import { mapLabels } from '../data/labels/class-labels.ts';
 import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../data/labels/class-names.ts';
@@ -21,6 +21,7 @@ import { emptyTable, type LabelTable, labelSizesOf, labelsOf } from '../data/lab
 import { namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf } from '../data/opened-inputs.ts';
 import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
+import type { Place } from '../data/results/row-result.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatCount, formatInteger } from '../format.ts';
@@ -48,6 +49,7 @@ export interface Images {
   contentDigest: () => string;
   open: (transforms: readonly Transform[]) => {
     getItem: IndexedDataset['getItem'];
+    locate: (row: number) => Place;
     /** Describes the rows for the fingerprint of the data. Undefined if the digest of the files does that. */
     digest: ((rows: Uint32Array) => unknown) | undefined;
     checkDepth: (rows: Uint32Array) => Promise<string | undefined>;
@@ -137,6 +139,7 @@ function folderImages(parameters: ImageParameters, classes: string[], isSeparate
     const checkDepth = (rows: Uint32Array) => deepGrayWarningOfFolder(folder, images, rows);
     return {
       getItem: images.getItem,
+      locate: (row) => ({ file: join(folder, images.pathOf(row)) }),
       digest: parameters.validationData === undefined ? digest : undefined,
       checkDepth,
     };
@@ -276,6 +279,7 @@ async function parquetImages(parameters: ImageParameters, classes: string[], isS
       const decode = () => applyTransforms(readImage(stored, row), transforms, random);
       return { x: await loadImage(placeOf(stored, row), transforms, decode), y: Int32Array.of(table.labelIds[row]!) };
     },
+    locate: (row) => locateImage(stored, row),
     digest: (rows) => [
       checksumOf(Float64Array.from(rows, (row) => table.splitHashes[row]!)),
       checksumOf(Int32Array.from(rows, (row) => table.labelIds[row]!)),

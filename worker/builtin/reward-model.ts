@@ -3,7 +3,7 @@ import { rankedSamples } from '../data/corpus/scored-samples.ts';
 import type { Tensor, Tf } from '../engine/tf.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
-import { defineTraining, type IndexedDataset, type SumAndCount } from '../program/define.ts';
+import { defineTraining, type SumAndCount } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
 import { openScorer, pairOptions, textData, textParameters } from './text.ts';
@@ -27,15 +27,8 @@ const data = textData<Parameters>({
   settings: async ({ packing }) => ({ packing }),
   samples:
     async ({ centerRewardsCoefficient }, { maxDocuments }) =>
-    ({ corpus }, options): IndexedDataset => {
-      const slots = maxDocuments ?? 1;
-      const { numSamples, getItem } = rankedSamples(corpus, options, slots);
-      const withCentering = (index: number) => {
-        const { x, y } = getItem(index);
-        return { x, y: { ...y, centering: new Float32Array(slots).fill(centerRewardsCoefficient) } };
-      };
-      return { numSamples, getItem: withCentering };
-    },
+    ({ corpus }, options) =>
+      rankedSamples(corpus, options, maxDocuments ?? 1, centerRewardsCoefficient),
 });
 
 /** Trains a decoder to score the chosen answer of a pair above the rejected one, like TRL's `RewardTrainer`. */
@@ -85,6 +78,7 @@ export default defineTraining<Parameters, Targets>({
     ],
     onStart: true,
     schedule: validationSchedule,
+    rowOutputs: 'scores',
   },
 });
 

@@ -394,12 +394,20 @@ describe('the sources of a built-in program', function () {
         const datasetOf = (at: number) => ({
           numSamples: reads[at]!.length,
           getItem: (index: number) => ({ x: Int32Array.of(reads[at]![index]!++) }),
+          rowsOf: ({ index }: { index: number }) => [
+            { index, place: { file: '' }, outcome: { kind: 'tokens' as const, tokens: 1, loss: 0 } },
+          ],
         });
-        const { numSamples, getItem } = mixture(
+        const { numSamples, getItem, rowsOf } = mixture(
           '',
-          all.map(([, weight], at) => ({ dataset: datasetOf(at), weight })),
+          all.map(([, weight], at) => ({ dataset: datasetOf(at), weight, origin: { source: at + 1, sourceName: '' } })),
         );
         for (let index = 0; index < numSamples; index++) void getItem(index, Math.random);
+        const results = Array.from({ length: numSamples }, (_, index) => rowsOf({ index, outputs: [] })).flat();
+        assert.deepEqual(
+          results.map(({ source, index, weight }) => [source, index, weight]),
+          reads.flatMap((counts, at) => counts.map((count, index) => [at + 1, index, count])),
+        );
         const sum = (values: number[]) => values.reduce((a, b) => a + b);
         for (const [at, counts] of reads.entries()) {
           assert.ok(Math.min(...counts) >= Math.max(1, Math.max(...counts) - 1));

@@ -4,11 +4,11 @@ import { Redactor } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
 import { standardColumns, type textFormats } from '../data/corpus/documents.ts';
 import { textExtensions } from '../data/files/rows.ts';
+import type { ScoredDataset } from '../data/results/row-result.ts';
 import { dataScope, maxSources } from '../data/scope.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../format.ts';
 import { parquetRevision } from '../io/hub/dataset.ts';
-import type { IndexedDataset } from '../program/define.ts';
 
 const hubName = /^\w[\w.-]*\/\w[\w.-]*$/;
 const hubFolder = z.string().regex(/^\w[\w.-]*$/, 'must be a name, such as train; maxRows limits the rows');
@@ -77,22 +77,28 @@ function flowYaml(value: unknown): string {
 /** The maximum number of samples per epoch. It bounds memory, because shuffling takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 
+interface MixedPart {
+  dataset: ScoredDataset;
+  weight: number | undefined;
+  /** Names the source in the results of its rows. Undefined if the job has no other source. */
+  origin: { source: number; sourceName: string } | undefined;
+}
+
 /**
  * Mixes datasets into one epoch. A dataset's weight is its share of the samples. The epoch lasts until every dataset
  * has been read in full, and datasets that run out repeat. This matches `all_exhausted` in `interleave_datasets`.
  */
-export function mixture(
-  name: string,
-  parts: readonly { dataset: IndexedDataset; weight: number | undefined }[],
-): IndexedDataset {
-  if (parts.length === 1) return parts[0]!.dataset;
+export function mixture(name: string, parts: readonly MixedPart[]): ScoredDataset {
+  const [only] = parts;
+  if (parts.length === 1 && only!.origin === undefined) return only!.dataset;
   const weights = parts.map(({ dataset, weight }) => weight ?? dataset.numSamples);
   const scale = Math.max(...parts.map(({ dataset }, at) => dataset.numSamples / weights[at]!));
   const counts = weights.map((weight) => Math.round(weight * scale));
   const numSamples = counts.reduce((sum, count) => sum + count);
   if (numSamples > maxSamples)
     throw new ProgramError('badOption', `${name} has more than ${maxSamples} samples; choose less unequal weights`);
-  if (parts[0]!.weight !== undefined) {
+  const hasWeights = parts.length > 1 && parts[0]!.weight !== undefined;
+  if (hasWeights) {
     const shares = counts.map((count, at) => {
       const passes = Number((count / parts[at]!.dataset.numSamples).toFixed(2));
       return `${formatPercent(count / numSamples)} from source ${at + 1} (read ${passes === 1 ? 'once' : `${passes} times`})`;
@@ -100,12 +106,26 @@ export function mixture(
     const message = `${name}: ${formatInteger(numSamples)} samples per epoch, ${shares.join(', ')}`;
     dataScope().summaries.set(name, { message, warning: undefined, sample: undefined });
   }
-  const getItem: IndexedDataset['getItem'] = (index, random) => {
+  const locate = (index: number) => {
     let at = 0;
     let offset = index;
     while (offset >= counts[at]!) offset -= counts[at++]!;
-    const { dataset } = parts[at]!;
-    return dataset.getItem(Math.floor((offset * dataset.numSamples) / counts[at]!), random);
+    const part = parts[at]!;
+    const count = counts[at]!;
+    const size = part.dataset.numSamples;
+    const sample = Math.floor((offset * size) / count);
+    const firstOffsetOf = (each: number) => Math.ceil((each * count) / size);
+    const repeats = firstOffsetOf(sample + 1) - firstOffsetOf(sample);
+    return { ...part, sample, repeats, isRepeated: offset > firstOffsetOf(sample) };
   };
-  return { ...parts[0]!.dataset, numSamples, getItem };
+  const getItem: ScoredDataset['getItem'] = (index, random) => {
+    const { dataset, sample } = locate(index);
+    return dataset.getItem(sample, random);
+  };
+  const rowsOf: ScoredDataset['rowsOf'] = ({ index, outputs }) => {
+    const { dataset, origin, sample, repeats, isRepeated } = locate(index);
+    const rows = isRepeated ? [] : dataset.rowsOf({ index: sample, outputs });
+    return rows.map((row) => ({ ...row, ...origin, ...(hasWeights && { weight: repeats }) }));
+  };
+  return { ...parts[0]!.dataset, numSamples, getItem, rowsOf };
 }

@@ -115,7 +115,7 @@ const data = textData<Parameters>({
         targets.doubts.push(
           `a pipeline with truncation cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`,
         );
-      const dataset = classifiedSamples(part.corpus, options, targets, slots);
+      const dataset = classifiedSamples(part.corpus, options, targets, slots, { problemType, outputs });
       if (split === 'validation' && part === text.validation.at(-1)) {
         const sizes = { training: text.training.map(sizesIn), validation: text.validation.map(sizesIn) };
         warnOfUnvalidatedClasses(parameters, 'row', classes, sizes);
@@ -154,6 +154,7 @@ export default defineTraining({
     data: data.validation,
     onStart: true,
     schedule: validationSchedule,
+    rowOutputs: 'scores',
   },
 });
 

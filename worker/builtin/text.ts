@@ -19,6 +19,7 @@ import {
   usualLengths,
 } from '../data/plan/sample-shape.ts';
 import { type Division, divide, groupedHashes, type Split, type SplitRule, splitOf } from '../data/plan/split.ts';
+import type { ScoredDataset } from '../data/results/row-result.ts';
 import { addSummary, dataScope, sharedAcrossThreads, type TrainingText } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
@@ -47,6 +48,7 @@ type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData
   validationData?: Source[] | undefined;
   chatTemplate?: string | undefined;
 };
+export type TextParameters = Parameters;
 
 export async function openLanguageModel(parameters: Parameters) {
   const model = await openModel(parameters, causalModelTypes());
@@ -80,6 +82,8 @@ interface LocatedSource {
   isValidation: boolean;
   /** Tells the source from the others in messages. Empty if it is the only one. */
   suffix: string;
+  /** The same for the results of its rows. */
+  origin: { source: number; sourceName: string } | undefined;
 }
 
 export interface OpenedSource extends LocatedSource {
@@ -112,7 +116,7 @@ interface TextProgram<P> {
     plan: TextPlan,
     text: OpenedText,
     split: Split,
-  ) => Promise<(part: TextPart, options: SampleOptions) => IndexedDataset>;
+  ) => Promise<(part: TextPart, options: SampleOptions) => ScoredDataset>;
 }
 
 /** Builds a text program's functions for its data. */
@@ -173,6 +177,7 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
     const parts = text[split].map((part) => ({
       dataset: samplesOf(part, { ...sampleOptionsOf(part, split, text, plan), maxDocuments }),
       weight: part.weight,
+      origin: part.origin,
     }));
     const planned = { plan, split: contentSplit, text: describeText(sources, plan) };
     return { ...mixture(`${split} data`, parts), planned };
@@ -209,7 +214,8 @@ async function locateSources(
       const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
       const files = await openFiles(locationOf(source), textExtensions, {}, role);
       const suffix = sources.length > 1 ? ` ${at + 1} (${name})` : '';
-      return { source, files, suffix, isValidation: role.isValidation === true };
+      const origin = sources.length > 1 ? { source: at + 1, sourceName: name } : undefined;
+      return { source, files, suffix, origin, isValidation: role.isValidation === true };
     });
   const validationData = await list(parameters.validationData ?? [], { isValidation: true });
   const heldOut = validationData.flatMap(({ files }) => files.map(({ name }) => name));

@@ -25,6 +25,8 @@ export const validationResult = z.object({
   metrics: z.record(z.string(), z.number()),
   /** Whether this is the best result so far, judged by the metric that selects the best model. */
   isBest: z.boolean(),
+  /** The metrics of each source, by its number. Set on rank 0, if the validation data has several sources. */
+  sources: z.record(z.string(), z.record(z.string(), z.number())).optional(),
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
 
@@ -32,10 +34,12 @@ const completion = z.object({ prompt: z.string(), completion: z.string() });
 export type Completion = z.output<typeof completion>;
 
 const predictions = z.object({
-  /** Completions of sample prompts. Two sets are kept: the set from before training, and the most recent set. */
+  /** Completions of sample prompts, for each validation that has generated. See {@link withCompletions}. */
   completions: z.array(z.object({ step: z.int().min(0), samples: z.array(completion) })).optional(),
   /** The confusion matrix of the latest validation, by actual and predicted class. */
   confusionMatrix: z.array(z.array(z.number())).optional(),
+  /** The name of each source in `sources` of the validations, by its number. */
+  sourceNames: z.record(z.string(), z.string()).optional(),
 });
 export type Predictions = z.output<typeof predictions>;
 
@@ -125,6 +129,22 @@ export function withValidation(validations: readonly ValidationResult[], found: 
   if (all.length <= maxValidations) return all;
   const best = all.findLast(({ isBest }) => isBest);
   return all.filter((each, at) => at % 2 === 0 || each === best || each === found);
+}
+
+type CompletionSet = NonNullable<Predictions['completions']>[number];
+
+/** The header of every checkpoint holds the completions, so their size is limited. */
+const maxCompletionCharacters = 1 << 20;
+
+/**
+ * Appends `found`, and removes any sets from `found.step` onward. While the sets are too large, drops every second one,
+ * but keeps the first and `found`.
+ */
+export function withCompletions(sets: readonly CompletionSet[], found: CompletionSet): CompletionSet[] {
+  let all = [...sets.filter(({ step }) => step < found.step), found];
+  while (all.length > 2 && JSON.stringify(all).length > maxCompletionCharacters)
+    all = all.filter((each, at) => at % 2 === 0 || each === found);
+  return all;
 }
 
 /** Rounds to four significant digits, which is enough for plotting. */

@@ -12,7 +12,8 @@ import { removeOrphans } from './shard-files.ts';
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
  *   tokens/<id>/                   a text dataset's encrypted tokens (rank/start/tokens.ts), until the job succeeds
  *   model/                         the exported model, once a later job of the same name has replaced it
- *   report.html                    the training report with the sample completions, which quote the data
+ *   report.html                    the report with the sample completions and the worst rows, which quote the data
+ *   rows.jsonl                     the result of each row in the last validation
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/best.keep            if present, later attempts do not remove best.safetensors
@@ -49,6 +50,7 @@ export function attemptDirectory(location: AttemptLocation): string {
 
 export const jobFileName = 'job.json';
 export const privatePageName = 'report.html';
+export const rowResultsName = 'rows.jsonl';
 export const resultName = 'result.json';
 export const bestName = 'best.safetensors';
 export const keptBestName = 'best.keep';

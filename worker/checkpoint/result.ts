@@ -18,8 +18,9 @@ const resultSchema = outcome.extend({
  * Redacts secrets from a final report. The model's location is not redacted, because `hayate export` needs the exact
  * URL. Redaction could damage that URL: the name of an S3 bucket is often the same string as the S3 access key.
  */
-export function redactedReport({ model, privatePage, ...rest }: FinalReport): FinalReport {
-  return { ...new Redactor(process.env).value(rest), ...(model && { model }), ...(privatePage && { privatePage }) };
+export function redactedReport({ model, privatePage, rowResults, ...rest }: FinalReport): FinalReport {
+  const locations = { ...(model && { model }), ...(privatePage && { privatePage }), ...(rowResults && { rowResults }) };
+  return { ...new Redactor(process.env).value(rest), ...locations };
 }
 
 export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {

@@ -8,6 +8,7 @@ import type { FeedSpec } from './batch.ts';
 import type { FromData, OpenRequest, Question, ToData } from './messages.ts';
 import type { ProgramData } from './program-data.ts';
 import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
+import type { SampleOutputs } from './results/row-result.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
 
@@ -62,7 +63,10 @@ export class DataThread implements DataSource {
   }
 
   /** Calls a method of {@link ProgramData} on the data thread. Ask for `overlap` after `fingerprint` has resolved. */
-  ask<Name extends Question[0]>(name: Name, ...[specs]: Parameters<ProgramData[Name]>): ReturnType<ProgramData[Name]> {
+  ask<Name extends Exclude<Question[0], 'rowResults'>>(
+    name: Name,
+    ...[specs]: Parameters<ProgramData[Name]>
+  ): ReturnType<ProgramData[Name]> {
     const what = name === 'digestFirstBatches' ? 'its first batches' : 'its first training and validation samples';
     return this.#withTimeout(this.#questions.call([name, specs]), this.#timeouts.openMs, what) as never;
   }
@@ -78,6 +82,11 @@ export class DataThread implements DataSource {
     const queue = createQueue(specs, this.#spare);
     this.#spare = undefined;
     return this.#read({ kind: 'validationData', specs, shard, queue }, (index) => `validation batch ${index + 1}`);
+  }
+
+  rowResults(samples: readonly SampleOutputs[]): Promise<Uint8Array> {
+    const answering = this.#questions.call(['rowResults', samples]) as Promise<Uint8Array>;
+    return this.#withTimeout(answering, this.#timeouts.batchMs, 'the results of a validation batch');
   }
 
   async close(): Promise<void> {

@@ -6,6 +6,7 @@ import type { ProgramSource } from '../program/load.ts';
 import type { FeedSpec } from './batch.ts';
 import type { Length } from './epochs.ts';
 import type { BatchQueue } from './queue.ts';
+import type { SampleOutputs } from './results/row-result.ts';
 import type { DataProgress } from './scope.ts';
 import type { DataShard, StepRange } from './source.ts';
 
@@ -25,7 +26,9 @@ export type ToData =
   | { kind: 'validationData'; specs: readonly FeedSpec[]; shard: DataShard; queue: BatchQueue };
 
 /** Compute thread → data thread: call a method of `ProgramData`. The response is `answer`. */
-export type Question = [name: 'fingerprint' | 'digestFirstBatches' | 'overlap', specs: readonly FeedSpec[] | undefined];
+export type Question =
+  | [name: 'fingerprint' | 'digestFirstBatches' | 'overlap', specs: readonly FeedSpec[] | undefined]
+  | [name: 'rowResults', samples: readonly SampleOutputs[]];
 
 /** Data thread → compute thread. On an error, the data thread first sends `failed`, then marks the queue as failed. */
 export type FromData =

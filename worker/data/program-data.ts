@@ -15,6 +15,8 @@ import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
 import type { PlannedData } from './plan/data-plan.ts';
 import type { PreparedBatch } from './queue.ts';
+import { ResultEncoder } from './results/result-encoder.ts';
+import { isScored, type SampleOutputs } from './results/row-result.ts';
 import { batchesOfRows, microBatchesOf, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
 import {
   type BatchIndices,
@@ -95,6 +97,7 @@ export class ProgramData implements DataSource {
   /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
   #hasCalledValidation = false;
+  #results: ResultEncoder | undefined;
   #firstBatchDigests: Promise<string[]> | undefined;
 
   private constructor(
@@ -384,6 +387,7 @@ export class ProgramData implements DataSource {
     try {
       const { value: data } = await this.#openValidation();
       if (data === undefined) return;
+      this.#results = isScored(data) ? new ResultEncoder(data) : undefined;
       checkSameEncoding({ ...this.#info, ...(this.#scope.classes && { classes: this.#scope.classes }) }, infoOf(data));
       if (isMapStyle(data)) {
         checkMapStyle(part, data);
@@ -401,6 +405,10 @@ export class ProgramData implements DataSource {
     } catch (error) {
       throw asProgramError(part, error);
     }
+  }
+
+  async rowResults(samples: readonly SampleOutputs[]): Promise<Uint8Array> {
+    return this.#results?.encode(samples) ?? new Uint8Array();
   }
 
   /**

@@ -6,6 +6,8 @@ export interface PreparedBatch {
   samples: number;
   /** Valid until the next batch is requested. */
   feeds: readonly HostData[];
+  /** The index of each sample, if the batch is from an indexed validation dataset. Valid as long as `feeds`. */
+  indices?: ArrayLike<number>;
 }
 
 export interface TensorSpec {
@@ -21,6 +23,8 @@ export interface BatchQueue {
   slots: number;
   /** Four counters (`written`, `released`, `wakeups`, `ended`), followed by the number of samples in each slot. */
   counters: Int32Array<SharedArrayBuffer>;
+  /** For each slot, the {@link PreparedBatch.indices} of a full batch. They start with −1 if the batch has none. */
+  indices: Float64Array<SharedArrayBuffer>;
   memory: SharedArrayBuffer;
 }
 
@@ -44,6 +48,8 @@ const defaultBytes = 4 << 20;
 
 const aligned = (part: TensorSpec) => Math.ceil(((part.preprocessing ? 1 : 4) * elementsOf(part.shape)) / 64) * 64;
 
+const batchSizeOf = (parts: readonly TensorSpec[]) => parts[0]?.shape[0] ?? 1;
+
 export function queueSize(parts: readonly TensorSpec[]): { slots: number; bytes: number } {
   const batchBytes = parts.reduce((sum, part) => sum + aligned(part), 0);
   const slots = Math.min(maxSlots, Math.max(minSlots, Math.floor(defaultBytes / Math.max(1, batchBytes))));
@@ -57,6 +63,7 @@ export function createQueue(parts: readonly TensorSpec[], earlier?: SharedArrayB
     parts,
     slots,
     counters: new Int32Array(new SharedArrayBuffer(4 * (firstSlot + slots))),
+    indices: new Float64Array(new SharedArrayBuffer(8 * slots * batchSizeOf(parts))),
     memory: earlier !== undefined && earlier.byteLength >= bytes ? earlier : new SharedArrayBuffer(bytes),
   };
 }
@@ -80,7 +87,8 @@ export async function writeBatches(
       }
       const next = await batches.next();
       if (next.done === true) return closeQueue(queue, 'done');
-      const { samples, feeds } = next.value;
+      const { samples, feeds, indices = [-1] } = next.value;
+      queue.indices.set(indices, (done % slots) * batchSizeOf(queue.parts));
       feeds.forEach((feed, part) => tensors[done % slots]?.[part]?.set(feed));
       counters[firstSlot + (done % slots)] = samples;
       done += 1;
@@ -108,7 +116,7 @@ function notifyReader({ counters }: BatchQueue): void {
 export async function* readBatches(queue: BatchQueue): AsyncGenerator<PreparedBatch, QueueOutcome, undefined> {
   const { counters, slots, parts } = queue;
   const tensors = tensorsOf(queue);
-  const full = parts[0]?.shape[0] ?? 1;
+  const full = batchSizeOf(parts);
   for (let done = 0; ; done++) {
     for (;;) {
       const seen = Atomics.load(counters, wakeups);
@@ -120,7 +128,8 @@ export async function* readBatches(queue: BatchQueue): AsyncGenerator<PreparedBa
     const samples = counters[firstSlot + (done % slots)] as number;
     const feeds = tensors[done % slots] as readonly HostData[];
     const cut = (feed: HostData) => feed.subarray(0, (feed.length / full) * samples);
-    yield { samples, feeds: samples === full ? feeds : feeds.map(cut) };
+    const indices = queue.indices.subarray((done % slots) * full).subarray(0, samples);
+    yield { samples, feeds: samples === full ? feeds : feeds.map(cut), ...(indices[0] !== -1 && { indices }) };
     Atomics.store(counters, released, done + 1);
     const free = slots - (Atomics.load(counters, written) - done - 1);
     // Wake the writer only once several slots are free, to avoid a wakeup for every small batch.

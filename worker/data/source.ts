@@ -3,6 +3,7 @@ import type { DataContext } from '../program/define.ts';
 import { withTf } from '../program/with-tf.ts';
 import type { FeedSpec } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
+import type { SampleOutputs } from './results/row-result.ts';
 
 export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
   /**
@@ -48,4 +49,6 @@ export interface DataSource {
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncIterator<PreparedBatch, unknown>;
   /** This rank's shard of the validation set, in batches of `batchSize`. The last batch may be smaller. */
   validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncIterator<PreparedBatch, unknown>;
+  /** Returns the results of the rows in samples of the current validation, as JSON Lines. Most datasets have none. */
+  rowResults?(samples: readonly SampleOutputs[]): Promise<Uint8Array>;
 }

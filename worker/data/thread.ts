@@ -40,8 +40,9 @@ async function serveData(): Promise<void> {
   post({ kind: 'opened', example: example && withoutInput(example), samples, isSharded });
   port.on('message', (order: ToData | Call<Question>) => {
     if ('id' in order) {
-      const [name, specs = []] = order.body;
-      return void data[name](specs).then((body) => post({ kind: 'answer', id: order.id, body }), failed);
+      const [name, given] = order.body;
+      const answering = name === 'rowResults' ? data.rowResults(given) : data[name](given ?? []);
+      return void answering.then((body) => post({ kind: 'answer', id: order.id, body }), failed);
     }
     stopRegistering();
     const { kind, specs, shard, queue } = order;

@@ -172,7 +172,10 @@ function unevenBatchError<P>(obstacle: string, { microBatchSize }: CaptureReques
 }
 
 export interface EvaluationGraph {
-  /** The graph evaluates one validation batch. Its only output is the concatenated statistics of all metrics. */
+  /**
+   * The graph evaluates one validation batch. Its first output is the concatenated statistics of all metrics. The
+   * others are those of `validation.rowOutputs`, in which each sample has an equal share, in the order of the batch.
+   */
   graph: Graph;
   /** The first metric is the loss. */
   metrics: readonly MetricLayout[];
@@ -216,16 +219,24 @@ export async function captureEvaluation<P>(
           return scoresOf(recording, predictions, metricObjective)[output] as Tensor;
         },
       }));
+      const firstLossNode = recording.nodes.length;
       const terms = lossTerms(objective, fed, { scores, masks }, fusedLoss);
+      const crossEntropies = recording.nodes
+        .slice(firstLossNode)
+        .flatMap((node) => (node.kernel === 'SoftmaxCrossEntropy' ? node.outputs[0]! : []));
+      const available = { crossEntropies, scores: scores.map((each) => recording.valueOf(each)) };
+      const wanted = request.program.validation?.rowOutputs;
       const loss = { name: 'loss', ...meanStatistics(terms, request.batchSize) };
-      return packStatistics([
+      const statistics = packStatistics([
         loss,
         ...computeMetrics(lossAndMetrics(request.program, tree).metrics, { outputs, objective, fed, onCustomMetric }),
         ...expertImbalance(routings, { objective, fed, batchSize: request.batchSize }),
       ]);
+      return { ...statistics, rowOutputs: wanted === undefined ? [] : available[wanted] };
     });
     const variables = usedVariables(recording, request.variables);
-    const graph = finish(recording, { variables, feeds: feeds.list, outputs: [recording.valueOf(result.numbers)] });
+    const outputs = [recording.valueOf(result.numbers), ...result.rowOutputs];
+    const graph = finish(recording, { variables, feeds: feeds.list, outputs });
     // The traces are made only for their check of broadcasts.
     for (const [what, call] of customMetrics) resizedTraces(backend, what, call);
     return { graph, metrics: result.metrics };

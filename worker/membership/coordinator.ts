@@ -11,6 +11,7 @@ import {
   type MetricSum,
   type Question as QuestionMessage,
   type Rejection,
+  type RowResults,
   type ValidationDecision,
   type ValidationReport,
   type Warning,
@@ -38,6 +39,8 @@ export interface CoordinatorOptions {
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
+  /** Gets the row results of all ranks before `decide` is called for their step. */
+  onRowResults?: ((rank: number, results: RowResults) => void) | undefined;
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
   /** Answers another rank. Until it resolves, that rank counts as waiting for rank 0, and not as late. */
   answer?: ((question: Question) => Promise<Answer>) | undefined;
@@ -138,6 +141,8 @@ export class Coordinator {
           reject(connection, { class: 'configuration', reason: 'the first message must be a hello', retry: false });
         } else if (kind === 'validationReport') {
           this.#onValidationReport(rank, value);
+        } else if (kind === 'rowResults') {
+          this.#options.onRowResults?.(rank, value);
         } else if (kind === 'gather') {
           this.#onGather(rank, value);
         } else if (kind === 'warning') {

@@ -3,6 +3,7 @@ import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { linkCheckMs } from './blame.ts';
 import type { CoordinatorMessage, Question } from './channel.ts';
+import { chunkBytes } from './coordinator.ts';
 import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
@@ -187,6 +188,12 @@ export class Member {
     this.#totals = totals;
     this.#step = step;
     this.#losses.push(loss);
+  }
+
+  /** Sends more results of this rank's validation rows. */
+  reportRows(step: number, lines: Uint8Array): void {
+    for (let at = 0; at < lines.length; at += chunkBytes)
+      this.#link?.send({ $case: 'rowResults', value: { step, lines: lines.subarray(at, at + chunkBytes) } });
   }
 
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */

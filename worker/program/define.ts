@@ -307,10 +307,16 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   /** Whether to also validate before the first step, as Hugging Face's `eval_on_start`. Default: false. */
   onStart?: boolean;
   /**
-   * Returns prompts that the model completes at the last validation, and also before training if `onStart` is set. The
-   * completions go to the terminal and to `report.html` in the job's own directory, never to an export. Default: none.
+   * Returns prompts that the model completes at the first and the last validation, and at others as far as 5 % of the
+   * job's time allows. The completions go to the terminal and to `report.html` in the job's own directory, never to an
+   * export. Default: none.
    */
   completions?: (parameters: P) => CompletionOptions | Promise<CompletionOptions>;
+  /**
+   * @internal What a built-in program needs of each sample for the results of its rows: the scores that the loss gets,
+   * or the values of each cross entropy that the loss computes. Default: none.
+   */
+  rowOutputs?: 'scores' | 'crossEntropies';
 }
 
 /**

@@ -9,6 +9,7 @@ import type { Context } from './context.ts';
 import type { Group } from './group/group.ts';
 import type { Retained } from './group/retained.ts';
 import { jobStorage } from './state/job-storage.ts';
+import { PrivateResults } from './state/private-results.ts';
 import { checkpointDirectory } from './state/restore.ts';
 import { Saver } from './state/saver.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
@@ -28,6 +29,8 @@ export interface Attempt extends Context, Resources {
   compute: ComputeLink;
   failure: FirstFailure;
   validations: ValidationTracker;
+  /** Only rank 0 gets any. */
+  privateResults: PrivateResults;
   startupPlan: StartupPlanTracker;
   /** Collects the network services that the ranks use to exchange shards of the training state. */
   shardServices: DisposableStack;
@@ -46,6 +49,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
     compute,
     failure: new FirstFailure(),
     validations: new ValidationTracker(),
+    privateResults: open.use(new PrivateResults()),
     startupPlan: new StartupPlanTracker(context.settings.device),
     shardServices: unwind.use(open.use(new DisposableStack())),
   };

@@ -8,7 +8,9 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Rank0Questions } from '../io/rank0.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
 import type { Stop } from '../membership/generated/control.ts';
+import { trainedModel } from '../models/export/write-model.ts';
 import { parseListRequest } from '../models/hugging-face/weight-files.ts';
 import { noImprovementWarning } from '../program/validation/early-stopping.ts';
 import { closeStopGate } from '../step/stop-gate.ts';
@@ -24,7 +26,7 @@ import { answersOf, localRank0, remoteRank0 } from './start/rank0.ts';
 import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
 import { retryExport } from './state/export-retries.ts';
-import { gracePeriodMs } from './state/job-storage.ts';
+import { gracePeriodMs, jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
@@ -127,7 +129,7 @@ function transferReporter(attempt: Attempt, group: Group): (download: Transfer) 
 }
 
 function groupHandlers(attempt: Attempt): GroupHandlers {
-  const { config, log, telemetry, compute, validations, failure } = attempt;
+  const { config, log, telemetry, compute, validations, privateResults, failure } = attempt;
   return {
     startup: () => telemetry.startup,
     onLoss: (loss, step) => telemetry.recordLoss(loss, step),
@@ -139,12 +141,13 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
     decide: (step, metrics) => validations.decide(step, metrics),
     onReachability: (reachability) => telemetry.recordReachability(reachability),
     onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
+    onRowResults: (rank, results) => privateResults.addRows(rank, results),
     onStraggler: (straggler) => telemetry.recordStraggler(straggler),
     onWarning: (warning) => telemetry.recordWarning(warning),
     onValidationDecision: ({ stopReason, ...result }) => {
       if (config.rank === 0) log.info({ validation: withFiniteMetrics(result) }, formatValidation(result));
       else validations.decide(result.step, result.metrics);
-      telemetry.validated(result);
+      telemetry.validated(result, privateResults.sourcesAt(result.step));
       compute.sendValidationDecision({ isBest: result.isBest, stopReason });
     },
     onEnd: failure.fail,
@@ -270,6 +273,8 @@ function stepEventHandler(
         return telemetry.orderChosen(event.trial);
       case 'completions':
         return telemetry.generated(event);
+      case 'rowResults':
+        return member.reportRows(event.step, event.lines);
       case 'validationReport':
         return member.reportValidation(event.measured);
       case 'stopAndFail':
@@ -328,6 +333,7 @@ async function finish(
   if (!stopped && !isFinished && config.rank === 0) {
     await failure.race(save());
     await exportModel(attempt, agreed, state);
+    await writePrivateResults(attempt, agreed, state);
   }
 
   if (attempt.stop !== undefined && stopped) return stopTermination(attempt, attempt.stop, state.step);
@@ -359,6 +365,26 @@ async function exportModel(
   const directory = jobDirectory({ directory: checkpointDirectory({ config, environment }), jobUid: config.job.uid });
   const options = { jobName: config.job.name, jobDirectory: directory, step: state.step, stopping, onRetry };
   telemetry.exported(await retryExport(write, options));
+}
+
+/** A failure is only a warning, because the job has its model by now, and an evaluation needs no storage. */
+async function writePrivateResults(
+  attempt: Attempt,
+  { built, frozen, identity, saver }: RendezvousResult,
+  state: TrainingState,
+): Promise<void> {
+  const { config, telemetry, privateResults } = attempt;
+  const { history } = telemetry;
+  const weights = { frozen: frozen.tensors, ...state };
+  const model = { ...trainedModel(built.model ?? { topology: {}, weights: [] }, weights, history), identity };
+  const directory = jobDirectory({ directory: checkpointDirectory(attempt), jobUid: config.job.uid });
+  const hasPublicPage = saver !== undefined;
+  const storage = hasPublicPage ? jobStorage(attempt) : defaultStorage;
+  const job = { model, referenced: frozen.referenced, history, hasPublicPage };
+  await privateResults.write(directory, job, storage).then(
+    (files) => telemetry.exported(files),
+    ({ message }: Error) => telemetry.warn({ reason: 'ResultsNotStored', message }),
+  );
 }
 
 /** The job has its model by now, so a storage that refuses the deletion does not fail it. */

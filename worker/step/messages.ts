@@ -114,6 +114,8 @@ export type TrainingEvent =
   | { kind: 'orderChosen'; trial: TrialResult }
   /** This rank's validation metrics. The training loop then waits for the outcome over all ranks. */
   | { kind: 'validationReport'; measured: ValidationReport }
+  /** More results of this rank's rows in the validation after `step`, as JSON Lines. See data/results. */
+  | { kind: 'rowResults'; step: number; lines: Uint8Array }
   /** The text that was generated for the prompts in `validation.completions`. Only rank 0 sends this event. */
   | { kind: 'completions'; step: number; samples: Completion[] }
   /** The state with the best validation result so far. Sent only by rank 0, unless the state is sharded. */

@@ -136,6 +136,7 @@ const checks: Record<string, Check | string> = {
   hayate_learning_rate: likePyTorch('learningRate'),
   hayate_gradient_norm: likePyTorch('gradientNorm'),
   hayate_validation: likePyTorch('validationLoss'),
+  hayate_source_validation: isAbsent,
   hayate_skipped_steps_total: onEachRank(({ job }) => job.maxSkippedSteps ?? 0),
   hayate_micro_batches_total: onEachRank(({ trainedSteps, microBatches }) => trainedSteps * microBatches),
   hayate_samples_total: onEachRank(({ trainedSteps, samples }, rank) => trainedSteps * samples[rank]!),

@@ -47,6 +47,9 @@ export interface RowIndex extends Pick<LabelTable, 'labelIds' | 'splitHashes'> {
   /** The index of the row's file, and its `offset` in `fileRows`. With these, a row can be read again. */
   fileIndices: Uint32Array;
   offsets: Uint32Array;
+  /** The row's place for users: its index in its file, and its line, or 0 if the file has no lines. */
+  rowsInFile: Uint32Array;
+  lines: Uint32Array;
 }
 
 export interface CorpusRequest {
@@ -59,9 +62,9 @@ export interface CorpusRequest {
 /**
  * The index has an entry of this many 32-bit words for each sequence. Seven are integers: the sequence's length, the
  * position of its first label, its kind, its row, and the row's label, file and offset. The row's score follows as a
- * float32, and then its four hashes as float64.
+ * float32, then its four hashes as float64, and then its index in its file and its line.
  */
-const entryWords = 16;
+const entryWords = 18;
 
 export function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => ArrayBufferLike): Uint32Array {
   const all = new Uint32Array(new Memory(parts.reduce((sum, part) => sum + part.byteLength, 0)));
@@ -91,6 +94,8 @@ export function indexOf(
     labelIds: integers(labels.length > 0 ? numRows : 0),
     fileIndices: integers(numRows),
     offsets: integers(numRows),
+    rowsInFile: integers(numRows),
+    lines: integers(numRows),
     scores: new Float32Array(integers(isScored ? numRows : 0).buffer),
     rowHashes: numbers(numRows, 0),
     splitHashes: numbers(numRows, Number.NaN),
@@ -107,6 +112,8 @@ export function indexOf(
     index.labelIds[row] = words[word + 4]!;
     index.fileIndices[row] = words[word + 5]!;
     index.offsets[row] = words[word + 6]!;
+    index.rowsInFile[row] = words[word + 16]!;
+    index.lines[row] = words[word + 17]!;
     index.rowHashes[row] = doubles[word / 2 + 4]!;
     if (words[word] === 0) continue;
     index.scores[row] = floats[word + 7]!;
@@ -129,8 +136,12 @@ export function rowHashOf({ sequences, label, score = 0 }: EncodedRow): number {
 export function indexEntries(
   { sequences, rejected, score = 0, splitHash, systemHash = splitHash, promptHash = 0 }: EncodedRow,
   format: TextFormat,
-  { row, rowHash, labelId, fileIndex, offset }: Record<'row' | 'rowHash' | 'labelId' | 'fileIndex' | 'offset', number>,
+  { row, rowHash, labelId, fileIndex }: Record<'row' | 'rowHash' | 'labelId' | 'fileIndex', number>,
+  { offset, position }: { offset: number; position: string },
 ): Uint32Array {
+  // A position is `line 3`, `line 3, row 2`, or in Parquet `row 2`.
+  const number = Number.parseInt(position.slice(position.indexOf(' ')), 10);
+  const place = position.startsWith('line') ? [offset, number] : [number, 0];
   const words = new Uint32Array(entryWords * sequences.length);
   for (const [at, tokens] of sequences.entries()) {
     const usualKind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
@@ -140,6 +151,7 @@ export function indexEntries(
     entry.integers.set([tokens.length, firstLabel, kind, row, labelId, fileIndex, offset]);
     entry.floats[7] = score;
     entry.doubles.set([rowHash, splitHash, systemHash, promptHash], 4);
+    entry.integers.set(place, 16);
     words.set(entry.integers, at * entryWords);
   }
   return words;

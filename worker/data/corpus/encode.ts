@@ -24,6 +24,7 @@ import {
 
 /** This bit is set in a token id if the token is a label, that is, if predicting it counts toward the loss. */
 export const labelBit = 2 ** 31;
+export const idOf = (token: number): number => token % labelBit;
 
 export interface EncodeSettings extends TemplateTokens {
   /** The number of rows in the model's embedding. If a text has a token id outside this range, encoding fails. */

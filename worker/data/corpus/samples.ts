@@ -3,20 +3,21 @@ import { formatCount, formatInteger, formatPercent, quoted } from '../../format.
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { leavingOut, remarks } from '../chat/remarks.ts';
 import { listOfFiles } from '../files/files.ts';
+import type { ScoredDataset } from '../results/row-result.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type Corpus, readTokens } from './corpus.ts';
-import { labelBit } from './encode.ts';
+import { idOf, labelBit } from './encode.ts';
 import {
   neededLengths,
   neverFits,
   type PackingPlan,
   type PackingRequest,
-  type PairPlan,
   planPacking,
   planPairs,
   type SequenceCounts,
   sequenceKinds,
 } from './packing.ts';
+import { pairRow, tokenRows } from './row-results.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
 
 export interface SampleOptions {
@@ -48,30 +49,45 @@ export interface SampleOptions {
 }
 
 /** Returns one padded sample per row. A long text is split into several samples. */
-export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
-  const { starts, lengths } = plan(corpus, { ...options, maxDocuments: 1 });
+export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset & ScoredDataset {
+  const planned = plan(corpus, { ...options, maxDocuments: 1 });
+  const { starts, lengths } = planned;
   const getItem = async (index: number) =>
     sequenceOf(readTokens(corpus, starts[index]!, starts[index]! + lengths[index]! + 1), options);
-  return { numSamples: starts.length, getItem };
+  return { numSamples: starts.length, getItem, rowsOf: lossesOfRows(corpus, options, planned) };
 }
+
+const lossesOfRows =
+  (corpus: Corpus, options: SampleOptions, planned: PackingPlan): ScoredDataset['rowsOf'] =>
+  ({ index, outputs: [losses] }) =>
+    tokenRows(corpus, options, planned, index, losses!);
 
 /**
  * Packs as many whole sequences as fit into each sample. Position ids restart at 0 with each sequence. In the padding,
  * they do not restart, so the padding looks like the end of the last sequence. The padding needs no mask, because
  * causal attention never looks ahead.
  */
-export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
-  return packed(corpus, plan(corpus, options), options);
+export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset & ScoredDataset {
+  const planned = plan(corpus, options);
+  return { ...packed(corpus, planned, options), rowsOf: lossesOfRows(corpus, options, planned) };
 }
 
 /**
  * Returns one sample for each preference pair. In sample `index`, the chosen answer fills the first
  * `chosenLengths[index]` positions.
  */
-export function pairedSamples(corpus: Corpus, options: SampleOptions): PackedDataset & Pick<PairPlan, 'chosenLengths'> {
+export function pairedSamples(corpus: Corpus, options: SampleOptions) {
   const create = () => planPairs(corpus, requestOf(corpus, options));
   const planned = reported(corpus, options, sharedAcrossThreads(keyOf('pairs', corpus, options), create));
-  return { ...packed(corpus, planned, options), chosenLengths: planned.chosenLengths };
+  const { chosenLengths, lengths, sampleEnds } = planned;
+  return {
+    ...packed(corpus, planned, options),
+    chosenLengths,
+    /** The number of positions that both answers fill. */
+    lengthOf: (index: number) =>
+      lengths.subarray(sampleEnds[index - 1] ?? 0, sampleEnds[index]).reduce((sum, length) => sum + length, 0),
+    rowOf: (index: number) => pairRow(corpus, options, planned, index),
+  };
 }
 
 /** Whether the model treats a row by its length, so that padding must not make the row look longer. */
@@ -133,7 +149,6 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
   return { numSamples, getItem: async (index) => sequenceOf(tokensOf(index), options) };
 }
 
-export const idOf = (token: number) => token % labelBit;
 const labelOf = (token: number) => (token >= labelBit ? token - labelBit : ignoreIndex);
 
 function sequenceOf(tokens: Uint32Array, { sequenceLength, padId }: SampleOptions) {

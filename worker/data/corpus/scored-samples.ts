@@ -1,14 +1,16 @@
 import { ProgramError } from '../../errors/program-error.ts';
-import type { IndexedDataset } from '../../program/define.ts';
 import { labelSizesOf } from '../labels/label-table.ts';
 import type { Targets } from '../labels/label-targets.ts';
+import { classifierOutcome, type Head, pairOutcome } from '../results/outcomes.ts';
+import type { RowTexts, ScoredDataset } from '../results/row-result.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { joinTexts, separateTexts, truncateTexts } from '../tokenizer/special-tokens.ts';
 import { sourceOf } from '../tokenizer/tokenizer.ts';
 import { type Corpus, readTokens } from './corpus.ts';
-import { labelBit } from './encode.ts';
+import { idOf, labelBit } from './encode.ts';
 import { packRows, type SequenceCounts } from './packing.ts';
-import { idOf, keyOf, numberPadding, report, rowLengthsOf, type SampleOptions } from './samples.ts';
+import { pairTexts, rowAt, textOf } from './row-results.ts';
+import { keyOf, numberPadding, report, rowLengthsOf, type SampleOptions } from './samples.ts';
 
 /* The samples of models that score whole texts: classifiers and reward models. Each row is at most one sequence. */
 
@@ -74,7 +76,8 @@ export function classifiedSamples(
   options: SampleOptions,
   targets: Targets,
   slots: number | undefined,
-): IndexedDataset {
+  head: Head,
+): ScoredDataset {
   const { tokenizer, sequenceLength, padId } = options;
   const { labelIds, scores } = corpus;
   const included = includedOf(corpus, options);
@@ -123,14 +126,26 @@ export function classifiedSamples(
       y,
     };
   };
-  return { numSamples, getItem };
+  const textsOf = (row: number): RowTexts => {
+    const { ids, firstEnd } = readSequence(corpus, row);
+    const [text = '', second] = separateTexts(templates, ids, firstEnd).map((each) => textOf(tokenizer, each));
+    return second === undefined ? { Text: text } : { Text: text, 'Second text': second };
+  };
+  const size = head.outputs.length;
+  const rowsOf: ScoredDataset['rowsOf'] = ({ index, outputs: [logits] }) =>
+    sequencesOf(index).map((row, slot) => {
+      const target = Array.from(targets.of(labelIds[row]!, scores[row]!));
+      const outcome = classifierOutcome(head, target, logits!.subarray(slot * size, (slot + 1) * size));
+      return { ...rowAt(corpus, options, row), outcome, readTexts: () => textsOf(row) };
+    });
+  return { numSamples, getItem, rowsOf };
 }
 
 /**
  * Returns the samples of a reward model. Each pair is two documents, the chosen one first. `isPair` is 1 for the slots
  * that have a pair. As in TRL, a pair that is too long is dropped, because its score is that of its last tokens.
  */
-export function rankedSamples(corpus: Corpus, options: SampleOptions, slots: number) {
+export function rankedSamples(corpus: Corpus, options: SampleOptions, slots: number, centering: number): ScoredDataset {
   const { sequenceLength } = options;
   const included = includedOf(corpus, options);
   const needed = rowLengthsOf(corpus);
@@ -147,16 +162,26 @@ export function rankedSamples(corpus: Corpus, options: SampleOptions, slots: num
     numSamples,
     first,
   );
+  const sidesOf = (at: number): [number[], number[]] => {
+    const { ids, firstEnd } = readSequence(corpus, at);
+    return [ids.slice(0, firstEnd), ids.slice(firstEnd)];
+  };
   const getItem = (index: number) => {
     const sequences = sequencesOf(index);
-    const documents = sequences.flatMap((at) => {
-      const { ids, firstEnd } = readSequence(corpus, at);
-      return [ids.slice(0, firstEnd), ids.slice(firstEnd)];
-    });
     const margins = new Float32Array(slots);
     margins.set(sequences.map((at) => corpus.scores[corpus.rows[at]!]!));
     const isPair = new Float32Array(slots).fill(1, 0, sequences.length);
-    return { x: packedInputs(documents, options), y: { isPair, margins } };
+    const y = { isPair, margins, centering: new Float32Array(slots).fill(centering) };
+    return { x: packedInputs(sequences.flatMap(sidesOf), options), y };
   };
-  return { numSamples, getItem };
+  const rowsOf: ScoredDataset['rowsOf'] = ({ index, outputs: [rewards] }) =>
+    sequencesOf(index).map((at, slot) => {
+      const row = corpus.rows[at]!;
+      const outcome = pairOutcome(rewards![2 * slot]!, rewards![2 * slot + 1]!, {
+        margin: corpus.scores[row]!,
+        centering,
+      });
+      return { ...rowAt(corpus, options, row), outcome, readTexts: () => pairTexts(options.tokenizer, ...sidesOf(at)) };
+    });
+  return { numSamples, getItem, rowsOf };
 }

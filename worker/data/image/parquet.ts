@@ -200,8 +200,13 @@ function isBeside(image: string, file: string): boolean {
   }
 }
 
+export function locateImage(table: ImageTable, row: number): { file: string; row: number } {
+  return { file: table.fileNames[fieldOf(table, row, 'file')]!, row: fieldOf(table, row, 'row') };
+}
+
 export function placeOf(table: ImageTable, row: number): { file: string; position: string } {
-  return { file: table.fileNames[fieldOf(table, row, 'file')]!, position: `row ${fieldOf(table, row, 'row')}` };
+  const place = locateImage(table, row);
+  return { file: place.file, position: `row ${place.row}` };
 }
 
 /** Returns the encoded image of a row. */

@@ -46,5 +46,6 @@ export async function loadChunk(
       feed.copyWithin(place * size, at * size, (at + 1) * size);
     }
   }
-  return firstSamples({ samples: indices.length, feeds }, loaded.length);
+  const batch = firstSamples({ samples: indices.length, feeds }, loaded.length);
+  return replace ? batch : { ...batch, indices: loaded.map((at) => indices[at]!) };
 }

@@ -232,13 +232,16 @@ export async function* prefetchBatches(
   }
 
   let samples = 0;
+  let indices: number[] = [];
   for (const { loading, endsBatch } of readAhead(submit(), depth)) {
     const chunk = await pool.wait(loading, common.part);
     for (const [at, data] of chunk.feeds.entries()) feeds[at]?.set(data, samples * (sizes[at] as number));
     samples += chunk.samples;
+    indices.push(...Array.from(chunk.indices ?? []));
     if (!endsBatch || samples === 0) continue;
-    yield firstSamples({ samples: batchSize, feeds }, samples);
+    yield { ...firstSamples({ samples: batchSize, feeds }, samples), ...(indices.length > 0 && { indices }) };
     samples = 0;
+    indices = [];
   }
 }
 

@@ -7,7 +7,7 @@ import { fusedLoss, oneHot } from './loss.ts';
 import { type Mask, masked, maskedLabels, maskIgnored } from './masks.ts';
 import { type Mean, maskedMean, toRatio } from './mean.ts';
 import { defaultIgnoreIndex, type Term } from './objective.ts';
-import type { Formula } from './statistics.ts';
+import { aucBinScale, aucBins, type Formula } from './statistics.ts';
 
 export interface MetricInput {
   /** The targets, in the shape of `prediction`. If the targets are class indices, the last axis is omitted. */
@@ -235,9 +235,6 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
   return tf.unsortedSegmentSum(tf.reshape(weights, [-1]), tf.reshape(bins, [-1]) as never, size);
 }
 
-/** Limits on the number of AUC histogram bins. `min` and `max` apply to each class, and `total` to all classes. */
-const aucBins = { min: 96, max: 4096, total: 24_576 };
-
 /**
  * Returns two histograms of scores for each class, with the shape `[classes, 2 × bins]`. The first half of a row counts
  * the negative samples, and the second half counts the positive samples.
@@ -254,7 +251,7 @@ function scoreHistograms(input: MetricInput): Tensor {
     : [logOdds(input.scoreFor('softmaxCrossEntropy')), oneHot(labelsOf(input), input.prediction)];
   // Bin by the softsign of the log-odds. Binning by probability would put all scores of a rare class in one bin.
   const finite = tf.clipByValue(scores, -1e5, 1e5);
-  const softsign = tf.div(finite, tf.add(tf.abs(finite), 4));
+  const softsign = tf.div(finite, tf.add(tf.abs(finite), aucBinScale));
   const bin = tf.floor(tf.mul(tf.add(softsign, 1), bins / 2));
   const rowStarts = tf.tensor1d(Array.from({ length: classes }, (_, row) => 2 * bins * row));
   const index = tf.cast(tf.add(tf.add(bin, tf.mul(actual, bins)), rowStarts), 'int32');

@@ -20,6 +20,11 @@ export type Formula =
   | 'imbalance'
   | 'confusionMatrix';
 
+/** Limits on the number of AUC histogram bins. `min` and `max` apply to each class, and `total` to all classes. */
+export const aucBins = { min: 96, max: 4096, total: 24_576 };
+/** The log-odds within plus or minus this value fill half of the bins. */
+export const aucBinScale = 4;
+
 type Row = readonly number[];
 
 export interface MetricLayout {

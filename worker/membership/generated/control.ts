@@ -119,6 +119,7 @@ export interface MemberMessage {
     | { readonly $case: "gather"; readonly value: Gather }
     | { readonly $case: "linkReport"; readonly value: LinkReport }
     | { readonly $case: "stopPrepared"; readonly value: StopPrepared }
+    | { readonly $case: "rowResults"; readonly value: RowResults }
     | undefined;
 }
 
@@ -340,6 +341,13 @@ export interface ValidationReport {
   /** Number of completed steps. */
   readonly step: number;
   readonly measures: readonly MetricSum[];
+}
+
+/** More results of a member's validation rows. They all precede its ValidationReport. */
+export interface RowResults {
+  readonly step: number;
+  /** JSON Lines, which may be cut anywhere. See data/results/row-result.ts. */
+  readonly lines: Uint8Array;
 }
 
 /** A metric's statistics, which are summed over all members. See graph/loss/statistics.ts. */
@@ -1016,6 +1024,9 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "stopPrepared":
         StopPrepared.encode(message.body.value, writer.uint32(106).fork()).join();
         break;
+      case "rowResults":
+        RowResults.encode(message.body.value, writer.uint32(114).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1135,6 +1146,14 @@ export const MemberMessage: MessageFns<MemberMessage> = {
             }
 
             message.body = { $case: "stopPrepared", value: StopPrepared.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.body = { $case: "rowResults", value: RowResults.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2918,6 +2937,63 @@ export const ValidationReport: MessageFns<ValidationReport> = {
             }
 
             message.measures.push(MetricSum.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRowResults(): RowResults {
+  return { step: 0, lines: new Uint8Array(0) };
+}
+
+export const RowResults: MessageFns<RowResults> = {
+  encode(message: RowResults, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.step !== 0) {
+      writer.uint32(8).uint32(message.step);
+    }
+    if (message.lines.length !== 0) {
+      writer.uint32(18).bytes(message.lines);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RowResults {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRowResults() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.step = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.lines = reader.bytes();
             continue;
           }
         }

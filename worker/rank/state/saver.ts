@@ -1,5 +1,4 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
-import type { FinalReport } from '@hayate/crds/worker-report.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
 import { earlierExporter, resultOf } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
@@ -11,9 +10,7 @@ import {
   beginAttempt,
   bestName,
   checkpointName,
-  jobDirectory,
   listCheckpoints,
-  privatePageName,
 } from '../../checkpoint/job-directory.ts';
 import type { JobFile } from '../../checkpoint/jobs.ts';
 import { checkFreeSpace } from '../../checkpoint/preflight.ts';
@@ -30,7 +27,6 @@ import { joinLocation } from '../../io/storage/location.ts';
 import { type FileAccess, withProgress } from '../../io/storage/storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
-import { reportPage } from '../../models/export/page/page.ts';
 import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
@@ -52,8 +48,6 @@ interface JobName {
   namespace: string;
   name: string;
 }
-
-export type Exported = Pick<FinalReport, 'privatePage'> & { model: string };
 
 interface Progress {
   state: TrainingState;
@@ -236,7 +230,12 @@ export class Saver {
    * Weights that are not in memory are streamed from the last checkpoint. Throws StorageError.
    * @param onProgress called with the bytes written so far. Not called for small models.
    */
-  async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<Exported> {
+  async writeModel(
+    job: JobName,
+    state: TrainingState,
+    history: History,
+    onProgress?: OnProgress,
+  ): Promise<{ model: string }> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     await this.#keepEarlierModel(job, onProgress).catch(failedTo('keep the model of an earlier job', outputPath));
@@ -270,12 +269,7 @@ export class Saver {
       const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });
     }
-    if (!history.predictions?.completions?.length) return { model: outputPath };
-    const ownDirectory = jobDirectory(this.#options);
-    const privatePage = joinLocation(ownDirectory, privatePageName);
-    const html = Buffer.from(reportPage(model, history, { isPrivate: true }));
-    await storage.write(privatePage, [html]).catch(failedTo('write the report', ownDirectory));
-    return { model: outputPath, privatePage };
+    return { model: outputPath };
   }
 
   /** Saves the run's result, so that a later attempt does not train again. Throws StorageError. */

@@ -123,6 +123,15 @@ function trainingMetrics(run: () => Run): Metric[] {
       'metric',
       () => run().validations.at(-1)?.metrics,
     ),
+    labeled(
+      'hayate_source_validation',
+      'Latest validation result by source and metric. `source` counts the sources of `validationData` or `data` from 1. Only on rank 0 of a job with several sources.',
+      ['source', 'metric'],
+      () =>
+        Object.entries(run().validations.at(-1)?.sources ?? {}).flatMap(([source, metrics]) =>
+          Object.entries(metrics).map(([metric, value]) => [{ source, metric }, value] as const),
+        ),
+    ),
     unlabeled(
       'hayate_skipped_steps_total',
       'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart. Absent until training has started or resumed.',

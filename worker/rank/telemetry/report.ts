@@ -103,7 +103,7 @@ export interface Run {
   overdueCheckpointStep?: number | undefined;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
-  exported?: Pick<FinalReport, 'model' | 'privatePage'>;
+  exported?: Pick<FinalReport, 'model' | 'privatePage' | 'rowResults'>;
   initialWeights?: MatchSummary;
   /** The earlier job's model from which step 0 began, also if this attempt has resumed a checkpoint. */
   earlierModel?: string | undefined;
@@ -460,6 +460,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     weightsDigest: run.weightsDigest ?? '',
     ...run.exported,
+    ...sourcesOf(run),
     ...fineTuningOf(run),
     engine: run.engine,
     device: run.settings.device,
@@ -491,6 +492,15 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
   };
 }
 
+function sourcesOf({ validations, predictions }: Run): Pick<FinalReport, 'sources'> {
+  const sources = Object.entries(validations.at(-1)?.sources ?? {}).map(([source, metrics]) => ({
+    source: Number(source),
+    name: predictions?.sourceNames?.[source] ?? '',
+    metrics,
+  }));
+  return sources.length === 0 ? {} : { sources };
+}
+
 /** Prompts and completions are cut to this length, because the final report is one line of the log. */
 const maxShownCharacters = 300;
 
@@ -499,8 +509,8 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   const { pretrained } = built?.model ?? {};
   const { completions = [] } = predictions ?? {};
   const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
-  // A job with zero steps only evaluates a model. It writes no model and no HTML report, so include all its completions
-  // in the final report.
+  // A job with zero steps only evaluates a model. It may have no storage for its HTML report, so include all its
+  // completions in the final report.
   if (totalSteps === 0) {
     const all = completions.flatMap(({ samples }) => samples);
     return all.length === 0

@@ -21,6 +21,7 @@ import {
   type History,
   resizesAfter,
   type ValidationResult,
+  withCompletions,
   withValidation,
 } from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
@@ -28,8 +29,9 @@ import type { TrialResult } from '../../communication/schedule/order-trial.ts';
 import type { RecordedStep } from '../../communication/timeline/recorded-step.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import type { SourceMetrics } from '../../data/results/row-store.ts';
 import type { Termination } from '../../errors/termination.ts';
-import { describeTrial, formatBytes } from '../../format.ts';
+import { describeTrial, formatBytes, formatMetrics } from '../../format.ts';
 import type { Rank0Questions } from '../../io/rank0.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -497,18 +499,28 @@ export class Telemetry {
     };
   }
 
-  validated(result: ValidationResult): void {
-    this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
+  validated(overall: ValidationResult, ofSources: readonly SourceMetrics[] = []): void {
+    const { step, metrics } = overall;
+    const sources = Object.fromEntries(ofSources.map((each) => [each.source, each.metrics]));
+    const sourceNames = Object.fromEntries(ofSources.map(({ source, name }) => [source, name]));
+    const result = ofSources.length === 0 ? overall : { ...overall, sources };
+    this.#run = {
+      ...this.#run,
+      validations: withValidation(this.#run.validations, result),
+      ...(ofSources.length > 0 && { predictions: { ...this.#run.predictions, sourceNames } }),
+    };
+    for (const { source, name, metrics: own } of ofSources)
+      this.#context.log.info(`validation of source ${source} (${name}) after step ${step}: ${formatMetrics(own)}`);
     this.#phases.validated();
-    this.#board?.validated(result);
-    const { step, metrics } = result;
-    this.#publish({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
+    const all = { ...metrics, ...Object.fromEntries(ofSources.flatMap(prefixedMetrics)) };
+    this.#board?.validated({ ...overall, metrics: all });
+    this.#publish({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics: all });
   }
 
-  generated({ step, samples }: { step: number; samples: Completion[] }): void {
+  generated(found: { step: number; samples: Completion[] }): void {
     const { predictions } = this.#run;
-    const baseline = predictions?.completions?.filter((each) => each.step === 0 && step > 0) ?? [];
-    this.#run = { ...this.#run, predictions: { ...predictions, completions: [...baseline, { step, samples }] } };
+    const completions = withCompletions(predictions?.completions ?? [], { step: found.step, samples: found.samples });
+    this.#run = { ...this.#run, predictions: { ...predictions, completions } };
   }
 
   recordConfusionMatrix(confusionMatrix: number[][]): void {
@@ -529,7 +541,7 @@ export class Telemetry {
 
   exported(exported: NonNullable<Run['exported']>): void {
     this.#download = this.#saving = undefined;
-    this.#run = { ...this.#run, exported };
+    this.#run = { ...this.#run, exported: { ...this.#run.exported, ...exported } };
   }
 
   /**
@@ -550,6 +562,10 @@ export class Telemetry {
     return { report: workerReport(this.#run), final };
   }
 }
+
+/** Names a source's metrics as the transformers Trainer names those of several `eval_dataset`s. */
+const prefixedMetrics = ({ source, metrics }: SourceMetrics) =>
+  Object.entries(metrics).map(([name, value]) => [`source${source}_${name}`, value] as const);
 
 /** Atomically writes `reports/<rank>.json` under `directory`. Throws StorageError. */
 export async function writeReport(directory: string, report: FinalReport): Promise<string> {

@@ -6,8 +6,7 @@ import { elementsOf, type HostData } from '../../engine/tensor.ts';
 import { asProgramError } from '../../errors/program-error.ts';
 import type { CompletionOptions } from '../../program/define.ts';
 import type { RunRequest } from '../messages.ts';
-import { trainStep } from '../train-step.ts';
-import type { Evaluator } from './evaluate.ts';
+import { type Evaluator, forwardPass } from './evaluate.ts';
 
 /** The time limit for generation with `Full` sharding, where each token needs an all-gather of all weights. */
 const maxFullyShardedSeconds = 60;
@@ -43,12 +42,17 @@ export class Completions {
     this.#post = post;
   }
 
+  /** Compiles the decoder, unless it is compiled already. */
+  async prepare(): Promise<void> {
+    this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
+  }
+
   /**
    * Generates a completion for each prompt. Returns undefined if there are no prompts, or if the job is asked to stop.
    * Call this method only while no all-reduce is running.
    */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
-    this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
+    await this.prepare();
     if (this.#planned === undefined) return void (await this.#evaluator.serveAllGathers(isStopped));
     const { tokenizer, prompts, maxNewTokens, decoder } = this.#planned;
     const deadlineMs =
@@ -62,13 +66,8 @@ export class Completions {
       token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token) || !(token < tokenizer.vocabSize);
 
     const batchSize = decoder.kind === 'cached' ? decoder.batchSize : 1;
-    const { context, close } = this.#evaluator.open(batchSize, decoder.plan);
-    const { schedule, graph } = decoder.plan;
-    const readOrder = schedule.events.flatMap((event) => (event.kind === 'read' ? event.value : []));
-    const pass: Pass = (feeds) => {
-      const { read } = trainStep(schedule, context, feeds, 0);
-      return graph.outputs.map((value) => read[readOrder.indexOf(value)]!.data);
-    };
+    const opened = this.#evaluator.open(batchSize, decoder.plan);
+    const pass: Pass = (feeds) => forwardPass(opened, feeds);
     try {
       for (let first = 0; first < sequences.length; first += batchSize) {
         const batch = sequences.slice(first, first + batchSize);
@@ -87,7 +86,7 @@ export class Completions {
       }
       if (!(await this.#evaluator.serveAllGathers(isStopped))) return undefined;
     } finally {
-      close();
+      opened.close();
     }
     if (sequences.some(({ hasEnded }) => !hasEnded))
       this.#post({ kind: 'warning', reason: 'CompletionsCut', message: cutWarning });

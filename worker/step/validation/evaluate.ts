@@ -5,6 +5,8 @@ import { type EvaluationPlan, traceEvaluation } from '../../compile/plan-evaluat
 import { targetOf } from '../../compile/plan-target.ts';
 import { feedSpecs } from '../../data/batch.ts';
 import type { PreparedBatch } from '../../data/queue.ts';
+import type { SampleOutputs } from '../../data/results/row-result.ts';
+import type { HostData } from '../../engine/tensor.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { type MetricLayout, splitStatistics } from '../../graph/loss/statistics.ts';
 import { withBatchSize } from '../../graph/model.ts';
@@ -61,31 +63,37 @@ export class Evaluator {
   /**
    * Evaluates this rank's shard with the current weights, without changing any training state. Call it only when no
    * all-reduce is in flight. Returns undefined if `isStopped` cancels the evaluation.
+   * @param onRows gets the results of each batch's rows, if the program has any
    */
-  async evaluate(isStopped: () => boolean): Promise<MetricSum[] | undefined> {
-    const { clock, warn } = this.#options;
+  async evaluate(isStopped: () => boolean, onRows: (lines: Uint8Array) => void): Promise<MetricSum[] | undefined> {
+    const { clock, warn, training } = this.#options;
     const startedMs = clock();
     const pass = this.#begun ?? (await this.#read());
     this.#begun = undefined;
     const totals = new Map<string, MetricSum>();
     let opened: Opened | undefined;
+    let reporting: Promise<void> | undefined;
     let count = 0;
     let isLong = false;
     try {
       for (let { next } = pass; next.done !== true; next = await pass.chunks.next()) {
-        const { samples, feeds } = next.value;
+        const { samples, feeds, indices } = next.value;
         if (opened?.samples !== samples) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
           opened = this.open(samples, await this.whileCompiling(this.#plannedFor(samples)));
         }
         if (!this.joinBatch(isStopped)) return undefined;
-        const { planned, context } = opened;
-        const { read } = trainStep(planned.schedule, context, feeds, 0);
-        const statistics = read[0]?.data as Float32Array;
-        context.reducer.check();
+        const [statistics, ...rowOutputs] = forwardPass(opened, feeds) as [Float32Array, ...Float32Array[]];
+        opened.context.reducer.check();
         if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
-        addTo(totals, planned.metrics, statistics);
+        addTo(totals, opened.planned.metrics, statistics);
+        if (indices !== undefined && rowOutputs.length > 0) {
+          // The data thread works on a batch's results during the next pass.
+          await reporting;
+          reporting = training.data.rowResults?.(bySample(indices, rowOutputs)).then(onRows);
+          reporting?.catch(() => {});
+        }
         count += samples;
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
@@ -95,6 +103,7 @@ export class Evaluator {
         }
         await turn(); // lets the main thread's messages arrive
       }
+      await reporting;
     } finally {
       opened?.close();
       await pass.chunks.return?.();
@@ -204,6 +213,24 @@ interface Opened {
   planned: EvaluationPlan;
   context: StepContext;
   close: () => void;
+}
+
+/** Runs an opened graph, and returns its outputs in their order. */
+export function forwardPass({ planned: { schedule, graph }, context }: Opened, feeds: readonly HostData[]): HostData[] {
+  const { read } = trainStep(schedule, context, feeds, 0);
+  const readOrder = schedule.events.flatMap((event) => (event.kind === 'read' ? event.value : []));
+  return graph.outputs.map((value) => read[readOrder.indexOf(value)]!.data);
+}
+
+/** Cuts the outputs of a pass into those of its samples. `indices` names the samples in the order of the pass. */
+function bySample(indices: ArrayLike<number>, outputs: readonly Float32Array[]): SampleOutputs[] {
+  return Array.from(indices, (index, at) => {
+    const shareOf = (all: Float32Array) => {
+      const size = all.length / indices.length;
+      return all.slice(at * size, (at + 1) * size);
+    };
+    return { index, outputs: outputs.map(shareOf) };
+  });
 }
 
 const advice = 'check validation.data for NaN, and custom metrics for a division by 0';

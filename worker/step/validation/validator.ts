@@ -11,6 +11,7 @@ import type { RunRequest } from '../messages.ts';
 import type { Trainer } from '../trainer.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
+import { GenerationBudget } from './generation-budget.ts';
 
 const stopPollMs = 100;
 
@@ -55,24 +56,32 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
   // Save the best model only if validation runs periodically. Otherwise only the final model is kept.
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions({ training, clock, post }, evaluator);
-  const generate = async (step: number) => {
-    // Generate sample text only before training and after the last step. With early stopping, generate at every
-    // validation, because any validation could be the last.
-    if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
+  const budget = new GenerationBudget(clock());
+  let generatedStep: number | undefined;
+  /** All ranks call this together. Only rank 0 decides, and the others serve its all-gathers, if there are any. */
+  const generate = async (step: number, isRequired: boolean) => {
+    if (options.completions === undefined) return;
     const isStopped = () => stopAfter() !== undefined;
-    if (rank > 0) return void (await evaluator.serveAllGathers(isStopped));
+    const generates = rank === 0 && step !== generatedStep && (isRequired || budget.allows(clock()));
+    if (!generates) return void (await evaluator.serveAllGathers(isStopped));
+    generatedStep = step;
+    await completions.prepare();
+    const startedMs = clock();
     const samples = await completions.generate(isStopped);
+    budget.spend(clock() - startedMs);
     if (samples !== undefined) post({ kind: 'completions', step, samples });
   };
+  let isFirst = state.step === 0;
 
   const validate = async () => {
     const step = trainer.completedSteps;
     const isStopping = () => canDeferValidation(step, job) && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
-    const measures = await evaluator.evaluate(isStopping);
+    const measures = await evaluator.evaluate(isStopping, (lines) => post({ kind: 'rowResults', step, lines }));
     // Skip generating text if the evaluation was stopped, in which case `measures` is undefined. With sharded weights,
     // generating text needs all ranks. No rank skips it alone, because the ranks agreed on whether to stop.
-    if (measures !== undefined) await generate(step);
+    if (measures !== undefined) await generate(step, isFirst || step >= steps);
+    isFirst = false;
     // A new best model is copied into the buffer that checkpoints use, so wait until that buffer is free. Waiting
     // cannot cause a timeout, because no all-reduce is in flight.
     const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
@@ -80,7 +89,10 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
     if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.copyState() });
-    if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
+    if (step >= steps || decision.stopReason === undefined) return;
+    // Only now is it known that this validation is the last.
+    await generate(step, true);
+    trainer.stop(decision.stopReason);
   };
   const cancel = () => evaluator.serveAllGathers(() => true);
   // A fault of the validation data leaves the weights intact. The ranks then stop as for SIGTERM, with a checkpoint.

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import type { History } from '../../../checkpoint/history.ts';
 import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
+import type { RowSummary } from '../../../data/results/row-store.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 import {
   describeRecycling,
@@ -11,28 +12,45 @@ import {
   formatPercent,
   formatSeconds,
 } from '../../../format.ts';
+import type { TensorSpec } from '../../../graph/saved-model.ts';
 import { exportsAdapter } from '../../../program/pretrained.ts';
 import type { TrainedModel } from '../../files/layers-format.ts';
 import { exportProblem } from '../hugging-face.ts';
 import { publicRecipe } from '../model-card.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
+import { classesHtml, sourcesHtml, worstRowsHtml } from './rows.ts';
 import { chartsOf, sumOver } from './run-charts.ts';
 import { stepFigure } from './step-figure.ts';
 
 export const pageName = 'index.html';
 
-const privateNote = "This page may quote your data. The page in the model's folder has no completions.";
+const privateNote = "This page may quote your data. The page in the model's folder has no rows and no completions.";
 
-/**
- * The report page of a run: one self-contained HTML file.
- * @param isPrivate whether the page is for the job's own directory. Only that page has the sample completions, because
- *   they quote the data, and users publish a model's folder as it is.
- */
-export function reportPage(model: TrainedModel, history: History, { isPrivate = false } = {}): string {
+export interface PageOptions {
+  /**
+   * Whether the page is for the job's own directory. Only that page has the sample completions and the rows, because
+   * they quote the data, and users publish a model's folder as it is. Default: false.
+   */
+  isPrivate?: boolean;
+  rows?: RowSummary | undefined;
+  /** The weights that `model` lacks, because they stay in the files of the base model. */
+  referenced?: readonly TensorSpec[] | undefined;
+}
+
+/** The report page of a run: one self-contained HTML file. */
+export function reportPage(model: TrainedModel, history: History, options: PageOptions = {}): string {
+  const { isPrivate = false, rows, referenced = [] } = options;
   const isOfDigits = history.program === 'mnist';
   const digitWeights = isOfDigits ? embeddedWeights(model) : undefined;
   const { predictions = {} } = history;
+  const tables = [
+    sourcesHtml(history),
+    rows && classesHtml(rows),
+    confusionMatrixHtml(predictions, model.layers.metadata?.classes),
+    rows && worstRowsHtml(rows),
+    isPrivate ? completionsHtml(predictions) : '',
+  ].join('');
   const read = (url: URL) => readFileSync(url, 'utf8');
   const scripts = [
     read(new URL('./read-charts.js', import.meta.url)),
@@ -47,17 +65,17 @@ export function reportPage(model: TrainedModel, history: History, { isPrivate = 
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
 <title>${escapeHtml(history.job)} – Hayate</title>
 <style>
-${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new URL('./predictions.css', import.meta.url)) : ''}</style>
+${read(new URL('./page.css', import.meta.url))}${tables === '' ? '' : read(new URL('./predictions.css', import.meta.url))}</style>
 </head>
 <body>
 <main>
 <header>
 <p class="job">${escapeHtml(history.job)}</p>
 <h1>${escapeHtml(headline(history, isOfDigits))}</h1>
-<p>${escapeHtml(summary(history, model))}</p>
-${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
+<p>${escapeHtml(summary(history, model, referenced))}</p>
+${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${metricsHtml(history)}${validationHtml(history)}</header>
 ${digitWeights === undefined ? '' : recognizer(digitWeights)}
-${isPrivate ? completionsHtml(predictions) : ''}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
+${tables}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
 ${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
@@ -107,14 +125,20 @@ function headline({ validations, spans }: History, isOfDigits: boolean): string 
   );
   if (validations[0]?.step === 0 && validations.length > 1) return `Validation loss from ${before} to ${after}`;
   const steps = spans.at(-1)?.step;
+  if (steps === undefined && validations.length > 0) return `Validation loss ${after}`;
   if (steps === undefined) return 'A trained network';
   return steps === 1 ? 'Trained for one step' : `Trained for ${formatInteger(steps)} steps`;
 }
 
-function summary({ spans, workers, resizes = [], globalBatchSize }: History, { layers, tensors }: TrainedModel) {
+function summary(
+  { spans, workers, resizes = [], globalBatchSize }: History,
+  { layers, tensors }: TrainedModel,
+  referenced: readonly TensorSpec[],
+) {
+  const shapes = new Map([...referenced, ...tensors.values()].map(({ name, shape }) => [name, shape]));
   const names = new Set(layers.weights.map(({ name }) => name));
   for (const { name, isReference } of layers.pretrained?.weights ?? []) if (isReference) names.delete(name);
-  const parameters = [...names].reduce((sum, name) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
+  const parameters = [...names].reduce((sum, name) => sum + elementsOf(shapes.get(name) ?? [0]), 0);
   const network = `The network has ${formatInteger(parameters)} parameters.`;
   const steps = sumOver(spans, () => 1);
   if (steps === 0) return network;
@@ -123,6 +147,14 @@ function summary({ spans, workers, resizes = [], globalBatchSize }: History, { l
   const changes = resizes.map(({ step, from, to }) => `from ${from} to ${to} after step ${formatInteger(step)}`);
   const resized = changes.length === 0 ? '' : ` Their number changed ${changes.join(', ')}.`;
   return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}.${resized} ${network}`;
+}
+
+/** An evaluation has no curves to show its metrics. */
+function metricsHtml({ validations, spans }: History): string {
+  const latest = validations.at(-1);
+  return latest === undefined || spans.length > 0
+    ? ''
+    : `<p>Validation: ${escapeHtml(formatMetrics(latest.metrics))}.</p>\n`;
 }
 
 function validationHtml({ validations, stoppedEarly }: History): string {

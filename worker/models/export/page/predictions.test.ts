@@ -5,10 +5,10 @@ const rowsOf = (html: string) =>
   html.match(/<tr>.*?<\/tr>/g)?.map((row) => [...row.matchAll(/>([^<]*)<\/t[hd]>/g)].map(([, text]) => text).join('|'));
 
 describe('predictions in the training report', () => {
-  it('show completions side by side, and escape them', () => {
+  it('show completions below their prompt, and escape them', () => {
     const at = (step: number, completion: string) => ({ step, samples: [{ prompt: 'p', completion }] });
-    const html = completionsHtml({ completions: [at(0, 'old'), at(9, 'new')] });
-    assert.deepEqual(rowsOf(html), ['Prompt|Before training|After step 9', 'p|old|new']);
+    const html = completionsHtml({ completions: [at(0, 'old'), at(4, 'middle'), at(9, 'new')] });
+    assert.deepEqual(rowsOf(html), ['p', 'Before training|old', 'After step 4|middle', 'After step 9|new']);
     assert.doesNotMatch(completionsHtml({ completions: [at(0, '<script>')] }), /<script>/);
   });
 

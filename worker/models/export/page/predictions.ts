@@ -1,21 +1,24 @@
 import type { Predictions } from '../../../checkpoint/history.ts';
 import { formatInteger } from '../../../format.ts';
 import { escapeHtml } from './chart.ts';
+import { cell, figure, row } from './table.ts';
 
+/** Lists each prompt, and below it the completion of each validation that has generated. */
 export function completionsHtml({ completions = [] }: Predictions): string {
   const latest = completions.at(-1);
   if (latest === undefined) return '';
-  const titles = completions.map(({ step }) => (step === 0 ? 'Before training' : `After step ${formatInteger(step)}`));
-  const rows = latest.samples.map(({ prompt }) => {
-    const texts = completions.map(
-      ({ samples }) => samples.find((sample) => sample.prompt === prompt)?.completion ?? '',
-    );
-    return row(
-      prompt,
-      texts.map((text) => `<td>${escapeHtml(text.trim())}</td>`),
-    );
-  });
-  return figure('completions', 'Sample completions', 'greedy decoding', ['Prompt', ...titles], rows);
+  const isEvaluation = latest.step === 0;
+  const titleOf = (step: number) => (step === 0 ? 'Before training' : `After step ${formatInteger(step)}`);
+  const rows = latest.samples.flatMap(({ prompt }) => [
+    `<tr><th scope="rowgroup" colspan="2">${escapeHtml(prompt)}</th></tr>`,
+    ...completions.flatMap(({ step, samples }) => {
+      const found = samples.find((sample) => sample.prompt === prompt);
+      return found === undefined
+        ? []
+        : row(isEvaluation ? 'Completion' : titleOf(step), [cell(found.completion.trim())]);
+    }),
+  ]);
+  return figure('completions', 'Sample completions', 'greedy decoding', [], rows);
 }
 
 export function confusionMatrixHtml({ confusionMatrix: matrix }: Predictions, classes: readonly string[] = []): string {
@@ -32,19 +35,4 @@ export function confusionMatrixHtml({ confusionMatrix: matrix }: Predictions, cl
   });
   const caption = 'validation samples by true class (rows) and predicted class (columns)';
   return figure('confusion', 'Confusion matrix', caption, ['', ...names], rows);
-}
-
-const row = (title: string, cells: string[]) => `<tr><th scope="row">${escapeHtml(title)}</th>${cells.join('')}</tr>`;
-
-function figure(id: string, title: string, caption: string, columns: string[], rows: string[]): string {
-  return `<figure id="${id}" class="predictions">
-<figcaption><h2>${title}</h2><output>${caption}</output></figcaption>
-<table>
-<thead><tr>${columns.map((column) => `<th scope="col">${escapeHtml(column)}</th>`).join('')}</tr></thead>
-<tbody>
-${rows.join('\n')}
-</tbody>
-</table>
-</figure>
-`;
 }

@@ -1,0 +1,149 @@
+import { DatabaseSync, type StatementSync } from 'node:sqlite';
+import type { Content } from '../../io/storage/storage.ts';
+import { type ClassMetrics, RowMetrics } from './row-metrics.ts';
+import { maxWorstRows, type Outcome, type RowResult } from './row-result.ts';
+
+/** What the private report shows of a validation's rows. */
+export interface RowSummary {
+  count: number;
+  /** The rows with the highest losses. The worst one comes first. */
+  worst: RowResult[];
+  classes: ClassMetrics[];
+}
+
+export interface SourceMetrics {
+  source: number;
+  name: string;
+  metrics: Record<string, number>;
+}
+
+/** `tokens` is 1 for a row that is not a sequence to predict. `weight` is a sum over the tokens, like `loss`. */
+const schema = `
+  PRAGMA journal_mode = OFF;
+  CREATE TABLE results (
+    source INTEGER, position INTEGER, tokens INTEGER, loss REAL, weight REAL, texts TEXT, result TEXT,
+    UNIQUE (source, position)
+  );
+  BEGIN`;
+
+const insertion = `
+  INSERT INTO results VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+    tokens = tokens + excluded.tokens, loss = loss + excluded.loss, weight = weight + excluded.weight,
+    texts = coalesce(texts, excluded.texts)`;
+
+interface StoredRow {
+  tokens: number;
+  loss: number;
+  weight: number | null;
+  texts: string | null;
+  result: string;
+}
+
+const chunkCharacters = 256 << 10;
+const newline = 0x0a;
+/** More than merging a row's parts can add to the length of its numbers. */
+const maxGrowthBytes = 64;
+
+/**
+ * Collects the results of one validation on rank 0. They are in a temporary SQLite database, which merges the parts of
+ * a row and sorts the rows in bounded memory. Its file has no name, and so ends with the process.
+ */
+export class RowStore implements Disposable {
+  readonly step: number;
+  readonly #database = new DatabaseSync('');
+  readonly #insert: StatementSync;
+  /** For each rank, the start of a line whose end has not arrived yet. */
+  readonly #unfinished = new Map<number, Uint8Array>();
+  readonly #overall = new RowMetrics();
+  readonly #sources = new Map<number, { name: string; metrics: RowMetrics }>();
+  #maxBytes = 0;
+  /** A full disk loses the rows, but neither their metrics nor the job. Reading the rows throws this error. */
+  #failure: unknown;
+
+  constructor(step: number) {
+    this.step = step;
+    this.#database.exec(schema);
+    this.#insert = this.#database.prepare(insertion);
+  }
+
+  /** @param bytes the next part of the JSON Lines of `rank`. It may end anywhere. */
+  add(rank: number, bytes: Uint8Array): void {
+    const all = Buffer.concat([this.#unfinished.get(rank) ?? new Uint8Array(), bytes]);
+    const end = all.lastIndexOf(newline) + 1;
+    this.#unfinished.set(rank, all.subarray(end));
+    for (const line of all.toString('utf8', 0, end).split('\n').slice(0, -1)) this.#addLine(line);
+  }
+
+  #addLine(line: string): void {
+    const { source, sourceName, index, outcome, weight, texts } = JSON.parse(line) as RowResult;
+    this.#overall.add(outcome);
+    if (sourceName !== undefined && !this.#sources.has(source))
+      this.#sources.set(source, { name: sourceName, metrics: new RowMetrics() });
+    this.#sources.get(source)?.metrics.add(outcome);
+    this.#maxBytes += Buffer.byteLength(line) + maxGrowthBytes;
+    if (this.#failure !== undefined) return;
+    const tokens = outcome.kind === 'tokens' ? outcome.tokens : 1;
+    const weightSum = weight === undefined ? null : weight * tokens;
+    const shown = texts === undefined ? null : JSON.stringify(texts);
+    try {
+      this.#insert.run(source, index, tokens, outcome.loss * tokens, weightSum, shown, line);
+    } catch (error) {
+      this.#failure = error;
+    }
+  }
+
+  /** The metrics of each source. Empty unless the job has several. */
+  get sources(): SourceMetrics[] {
+    const all = Array.from(this.#sources, ([source, { name, metrics }]) => ({
+      source,
+      name,
+      metrics: metrics.metrics,
+    }));
+    return all.sort((a, b) => a.source - b.source);
+  }
+
+  summary(): RowSummary {
+    const worst = this.#select(`ORDER BY loss / tokens DESC, source, position LIMIT ${maxWorstRows}`).toArray();
+    const { count } = this.#database.prepare('SELECT count(*) AS count FROM results').get() as { count: number };
+    return { count, worst, classes: this.#overall.classes };
+  }
+
+  /** The file that users read: a line of JSON for each row, in the order of the data, and without its texts. */
+  content(): Content {
+    const rows = () => this.#select('ORDER BY source, position');
+    function* chunks() {
+      let text = '';
+      for (const { source, place, outcome, weight } of rows()) {
+        text += `${JSON.stringify({ source, ...place, ...outcome, kind: undefined, weight })}\n`;
+        if (text.length < chunkCharacters) continue;
+        yield Buffer.from(text);
+        text = '';
+      }
+      yield Buffer.from(text);
+    }
+    return { maxBytes: this.#maxBytes, chunks };
+  }
+
+  *#select(order: string): Generator<RowResult> {
+    if (this.#failure !== undefined) throw this.#failure;
+    const statement = this.#database.prepare(`SELECT * FROM results ${order}`);
+    for (const stored of statement.iterate()) yield merged(stored as unknown as StoredRow);
+  }
+
+  [Symbol.dispose](): void {
+    this.#database[Symbol.dispose]();
+  }
+}
+
+/** Returns the result of a row's first part, with the sums over all its parts. */
+function merged({ tokens, loss, weight, texts, result }: StoredRow): RowResult {
+  const first = JSON.parse(result) as RowResult;
+  const outcome: Outcome =
+    first.outcome.kind === 'tokens' ? { kind: 'tokens', tokens, loss: loss / tokens } : first.outcome;
+  return {
+    ...first,
+    outcome,
+    ...(weight !== null && { weight: weight / tokens }),
+    texts: texts === null ? undefined : JSON.parse(texts),
+  };
+}

@@ -1,0 +1,61 @@
+import type { FinalReport } from '@hayate/crds/worker-report.ts';
+import type { History } from '../../checkpoint/history.ts';
+import { privatePageName, rowResultsName } from '../../checkpoint/job-directory.ts';
+import { RowStore, type SourceMetrics } from '../../data/results/row-store.ts';
+import { joinLocation } from '../../io/storage/location.ts';
+import type { Storage } from '../../io/storage/storage.ts';
+import { failedTo } from '../../io/storage/storage-error.ts';
+import type { RowResults } from '../../membership/generated/control.ts';
+import { type PageOptions, reportPage } from '../../models/export/page/page.ts';
+import type { TrainedModel } from '../../models/files/layers-format.ts';
+
+type PrivateFiles = Pick<FinalReport, 'privatePage' | 'rowResults'>;
+
+interface FinishedJob extends Pick<PageOptions, 'referenced'> {
+  model: TrainedModel;
+  history: History;
+  /** Whether the job has exported a report. It then gets a private one only if that says more. */
+  hasPublicPage: boolean;
+}
+
+/** What rank 0 writes to the job's own directory, and never to an export, because it quotes the data. */
+export class PrivateResults implements Disposable {
+  /** The rows of the latest validation. */
+  #rows: RowStore | undefined;
+
+  addRows(rank: number, { step, lines }: RowResults): void {
+    if (this.#rows?.step !== step) {
+      this[Symbol.dispose]();
+      this.#rows = new RowStore(step);
+    }
+    this.#rows.add(rank, lines);
+  }
+
+  /** The metrics of each source in the validation after `step`. Empty unless there are several sources. */
+  sourcesAt(step: number): SourceMetrics[] {
+    return this.#rows?.step === step ? this.#rows.sources : [];
+  }
+
+  /** Writes the results of the rows and the private report. Throws StorageError. */
+  async write(
+    directory: string,
+    { model, referenced, history, hasPublicPage }: FinishedJob,
+    storage: Storage,
+  ): Promise<PrivateFiles> {
+    const rows = this.#rows;
+    if (hasPublicPage && rows === undefined && !history.predictions?.completions?.length) return {};
+    const privatePage = joinLocation(directory, privatePageName);
+    const rowResults = joinLocation(directory, rowResultsName);
+    const writeFiles = async () => {
+      if (rows !== undefined) await storage.write(rowResults, rows.content());
+      const html = reportPage(model, history, { isPrivate: true, rows: rows?.summary(), referenced });
+      await storage.write(privatePage, [Buffer.from(html)]);
+    };
+    await writeFiles().catch(failedTo('write the report and the results of the rows', directory));
+    return { privatePage, ...(rows && { rowResults }) };
+  }
+
+  [Symbol.dispose](): void {
+    this.#rows?.[Symbol.dispose]();
+  }
+}
