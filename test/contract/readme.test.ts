@@ -39,6 +39,11 @@ describe('README', () => {
     assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('deploy/examples/hugging-face/chat.yaml')]);
   });
 
+  it('links a guide to classifiers that shows its examples as they are', () => {
+    for (const file of ['tickets.yaml', 'rewards.yaml', 'embeddings.ts'])
+      assert.ok(read('docs/guides/classifiers.md').includes(read(`deploy/examples/hugging-face/${file}`)), file);
+  });
+
   it('links a guide that shows what hayate plan prints', async () => {
     const args = [path.join(root, 'deploy/cli/hayate.js'), 'plan', 'deploy/examples/custom-program.yaml'];
     const env = { ...process.env, HAYATE_ENGINE: 'wasm' };

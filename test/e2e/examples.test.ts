@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { globSync } from 'node:fs';
+import { existsSync, globSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -30,4 +30,16 @@ describe('every example @e2e', () => {
       assertExampleSucceeded(stdout);
     });
   }
+
+  for (const [name, file] of [
+    ['embeddings', 'modules.json'],
+    ['rewards', 'model.safetensors'],
+  ] as const)
+    it(`trains published weights, and exports them: hugging-face/${name}.yaml @long`, async function () {
+      this.timeout(1_200_000);
+      const run = (...args: string[]) => promisify(execFile)(process.execPath, [hayate, ...args], { cwd: directory });
+      await run('run', path.join(root, `deploy/examples/hugging-face/${name}.yaml`));
+      await run('export', name);
+      assert.ok(existsSync(path.join(directory, name, file)));
+    });
 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { appendFileSync, cpSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -8,7 +8,8 @@ import { fixtures, hayate } from './saved-jobs.ts';
 /*
  * Release 0.8.0 ran the jobs in text-jobs/ on WebAssembly, with fixtures/jobs/base. Each has its checkpoint of step 3,
  * and the model that it exported after step 6. `stage` starts from `chats`, and both also have their result. Commit
- * 5fc7cf66 ran two of them into data-plan/, where `prices` has a scaled head. Never edit these files.
+ * 5fc7cf66 ran two of them into data-plan/, where `prices` has a scaled head. Commit 29aafc62 exported
+ * evaluated/dpo, whose job had continued an adapter. Never edit these files.
  */
 const root = path.resolve(import.meta.dirname, '../..');
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
@@ -52,4 +53,23 @@ describe('A text job that was saved in its middle', () => {
         names.map(() => 3),
       );
     });
+
+  /** Evaluates a saved adapter on the data that it has trained on. */
+  function evaluate(saved: string): Promise<string> {
+    const folder = path.join(work, 'adapter');
+    cpSync(path.join(import.meta.dirname, saved), folder, { recursive: true });
+    for (const file of globSync(path.join(folder, '**/adapter_config.json')))
+      writeFileSync(file, JSON.stringify({ ...readJson(file), base_model_name_or_path: path.join(work, 'base') }));
+    return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', '--data', 'pairs.jsonl');
+  }
+
+  it('is evaluated on the rows that it has held out, with the reference of its training', async () => {
+    assert.match(await evaluate('evaluated/dpo'), /loss 0\.681, rewardAccuracy 75\.0 %, rewardMargin 0\.0239/);
+  });
+
+  it('is evaluated on all rows, with warnings, if release 0.8.0 has exported it @slow', async () => {
+    const output = await evaluate('text-jobs/checkpoints/models/default/dpo');
+    assert.match(output, /warning +all rows are scored, because a model of Hayate 0\.8/);
+    assert.match(output, /warning +the reference is the base model/);
+  });
 });

@@ -35,7 +35,7 @@ const data = textData<Parameters>({
   }),
   settings: async () => ({ packing: true }),
   async decide(parameters, opened) {
-    if (onlyEvaluates()) addSummary(`reference: ${describeReference(await openLanguageModel(parameters))}`);
+    if (onlyEvaluates()) summarizeReference(await openLanguageModel(parameters));
     return { promptRows: promptRowsOf(opened) };
   },
   samples:
@@ -123,8 +123,15 @@ function referenceOf(model: PretrainedModel) {
   throw new ProgramError('badOption', `${problem}; ${advice}`);
 }
 
-const describeReference = (model: PretrainedModel): string =>
-  referenceOf(model).hasAdapter ? 'the adapter that DPO has started from' : 'the base model without the adapter';
+function summarizeReference(model: PretrainedModel): void {
+  const { hasAdapter } = referenceOf(model);
+  const { trainedData, lowestTrainedHash } = internalsOf(model).lineage;
+  const reference = hasAdapter ? 'the adapter that DPO has started from' : 'the base model without the adapter';
+  const isUnrecorded = !hasAdapter && trainedData === undefined && lowestTrainedHash !== undefined;
+  const problem = `the reference is ${reference}, because a model of Hayate 0.8 or older does not record its own`;
+  const warning = `${problem}; if DPO has continued an adapter, the rewards include what that adapter had learned`;
+  addSummary(`reference: ${reference}`, isUnrecorded ? warning : undefined);
+}
 
 /** Returns reward(chosen) − reward(rejected) for each pair, where the implicit reward is β log(π / π_ref). */
 function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Tensor {

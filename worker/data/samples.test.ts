@@ -81,6 +81,17 @@ describe('in-memory samples', () => {
     assert.deepEqual(parts.flat(), full.slice(12, 24));
   });
 
+  it('are rejected with advice if a named target is a plain number', async () => {
+    const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startSample: 0 };
+    const withLabel = (label: unknown) => ({
+      numSamples: 2,
+      getItem: () => ({ x: Float32Array.of(1), y: { label: label as Int32Array } }),
+    });
+    await assert.rejects(batchesOfSamples(withLabel(2), context).next(), /write Int32Array\.of\(value\) for a class/);
+    const { value } = await batchesOfSamples(withLabel(Int32Array.of(2)), context).next();
+    assert.deepEqual(value?.y, { label: Int32Array.of(2, 2) });
+  });
+
   it('are rejected if array lengths are not multiples of numSamples, listing all such arrays', async () => {
     const context = { rank: 0, worldSize: 1, batchSize: 2, seed: 1, startStep: 0, startSample: 0 };
     const uneven = { numSamples: 4, x: new Float32Array(8), y: { a: new Int32Array(3), b: new Int32Array(5) } };

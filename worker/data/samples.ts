@@ -145,6 +145,10 @@ export async function loadSample<T>(
     if (typeof item?.x !== 'object')
       throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(item)}`);
     rejectUnknownKeys('the result of getItem', item);
+    if (item.y?.constructor === Object && Object.values(item.y).some((part) => typeof part === 'number')) {
+      const advice = 'write Int32Array.of(value) for a class, and Float32Array.of(value) for a score';
+      throw new ProgramError('badBatch', `getItem must return arrays, but y has a plain number; ${advice}`);
+    }
     return consume(item);
   };
   const replacement = (attempt: number) => {

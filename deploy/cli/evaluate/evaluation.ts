@@ -68,7 +68,7 @@ export function evaluationOf(job: Manifest, request: EvaluationRequest): Manifes
     ...(request.model?.isLocal ? ['model'] : []),
     ...(request.data.some(({ isLocal }) => isLocal) ? ['data'] : []),
   ];
-  const name = metadata.name.slice(0, maxNameLength - suffix.length - generatedLength) + suffix;
+  const name = nameFor(metadata.name);
   const object = {
     ...without(job.object, ['status']),
     metadata: {
@@ -82,6 +82,12 @@ export function evaluationOf(job: Manifest, request: EvaluationRequest): Manifes
     },
   } as unknown as TrainingJob;
   return { file: job.file, namespace: job.namespace, name, object, ...(localPaths.length > 0 && { localPaths }) };
+}
+
+/** A long name loses its middle, because the jobs of a sweep differ at their end. */
+function nameFor(job: string): string {
+  const half = Math.floor((maxNameLength - suffix.length - generatedLength) / 2);
+  return `${job.length > 2 * half ? job.slice(0, half) + job.slice(-half) : job}${suffix}`;
 }
 
 /** The split is stated, because a file that has grown since would be taken for new data, and scored in full. */

@@ -70,6 +70,9 @@ export interface Observation {
   events: JobEvent[];
 }
 
+/** Whether the job has `steps: 0`. */
+export const isEvaluation = ({ totalSteps, epochs }: JobState): boolean => totalSteps === 0 && epochs === undefined;
+
 export function initialState(job: TrainingJob): JobState {
   return {
     name: job.metadata.name,

@@ -37,6 +37,14 @@ describe('progressLine', () => {
     );
   });
 
+  it('speaks neither of training nor of steps in an evaluation', () => {
+    const evaluating = { ...running, totalSteps: 0 };
+    const { state } = observeReport(evaluating, 'u1', report(0, { totalSteps: 0, validationSeconds: 4 }));
+    assert.equal(progressLine(state, 80), 'mnist  validating for 4 s');
+    const phase = { event: 'phase', job: 'mnist', phase: 'Running', attempt: 1, message: '' } as const;
+    assert.deepEqual(eventLines(phase, state), ['mnist: evaluating on 4 workers']);
+  });
+
   it('drops entire fields in a narrow terminal', () => {
     assert.equal(progressLine(halfway(), 60), 'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213');
     assert.equal(progressLine(halfway(), 10), 'mnist  ██…');

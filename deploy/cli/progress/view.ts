@@ -12,12 +12,13 @@ import {
   formatBytes,
   formatCount,
   formatMetric,
+  formatMetrics,
   formatRate,
   formatSeconds,
   formatValidation,
 } from '@hayate/worker/format.ts';
 import { formatRoundedSeconds } from '../format.ts';
-import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
+import { failureSummary, isEvaluation, isFinished, type JobEvent, type JobState } from './job-state.ts';
 
 const barCells = 20;
 
@@ -38,6 +39,7 @@ export function progressLine(state: JobState, columns: number): string {
     const share = report.export.bytes / report.export.totalBytes;
     return cut(`${state.name}  ${bar(share)} ${fields(state).join('')}`, columns);
   }
+  if (isEvaluation(state)) return cut([state.name, ...fields(state)].join('  '), columns);
   const totalSteps = Math.max(1, state.totalSteps);
   const percent = Math.floor((100 * report.step) / totalSteps);
   let line = `${state.name}  ${bar(report.step / totalSteps)} ${String(percent).padStart(3)} %`;
@@ -73,7 +75,7 @@ function fields(state: JobState): string[] {
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   // The loss is reported a little late. Show the step that the loss belongs to, instead of the newest step.
   const step = report.lossStep ?? report.step;
-  const parts = [`step ${step}/${state.totalSteps}`];
+  const parts = isEvaluation(state) ? [] : [`step ${step}/${state.totalSteps}`];
   const { microBatches, stepSeconds } = report;
   if (microBatches !== undefined && (stepSeconds ?? Infinity) > slowStepSeconds)
     parts.push(`micro-batch ${microBatches.done}/${microBatches.total}`);
@@ -152,7 +154,7 @@ function waitingText(state: JobState): string {
     case 'Starting':
       return `starting ${formatCount(state.workers, 'worker')}, ${state.ready} ready`;
     case 'Running':
-      return 'training begins';
+      return isEvaluation(state) ? 'the evaluation begins' : 'training begins';
     case 'Restarting':
       return `restarting, ${state.ready} of ${formatCount(state.workers, 'worker')} ready`;
     case 'Suspended':
@@ -180,7 +182,7 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'initialWeights':
       return event.messages.map((message, at) => (at === 0 ? `${event.job}: ${message}` : `  ${message}`));
     case 'validation':
-      return [`${event.job}: ${formatValidation(event)}`];
+      return [`${event.job}: ${isEvaluation(state) ? formatMetrics(event.metrics) : formatValidation(event)}`];
     case 'waiting':
     case 'ephemeralModel':
       return [`${event.job}: ${event.message}`];
@@ -223,7 +225,9 @@ function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobStat
     case 'Starting':
       return [`${job}: starting ${formatCount(state.workers, 'worker')}${again}`];
     case 'Running':
-      return [`${job}: training on ${formatCount(state.workers, 'worker')}${again}`];
+      return [
+        `${job}: ${isEvaluation(state) ? 'evaluating' : 'training'} on ${formatCount(state.workers, 'worker')}${again}`,
+      ];
     case 'Restarting':
       return [`${job}: restarting`];
     case 'Suspended':

@@ -27,6 +27,7 @@ const copiedVerbatim = [
   'deploy/examples/hugging-face/chats.jsonl',
   'deploy/examples/hugging-face/commands.jsonl',
   'deploy/examples/hugging-face/preferences.jsonl',
+  'deploy/examples/hugging-face/rewards.yaml',
   'deploy/examples/hugging-face/smollm2.yaml',
   'deploy/examples/hugging-face/tickets.jsonl',
   'deploy/examples/hugging-face/tickets.yaml',

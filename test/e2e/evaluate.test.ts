@@ -1,0 +1,77 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { transformersPython } from '../../worker/models/hugging-face/testing/python.ts';
+import { fixtures, hayate } from '../saved-files/saved-jobs.ts';
+
+const root = path.resolve(import.meta.dirname, '../..');
+
+describe('hayate evaluate @e2e', function () {
+  this.timeout(600_000);
+  let work: string;
+  beforeEach(() => {
+    work = mkdtempSync(path.join(tmpdir(), 'hayate-evaluate-'));
+    const isInput = (file: string) => path.basename(file) !== 'checkpoints';
+    cpSync(path.join(fixtures, '../text-jobs'), work, { recursive: true, filter: isInput });
+    cpSync(path.join(fixtures, 'jobs/base'), path.join(work, 'base'), { recursive: true });
+  });
+  afterEach(() => rmSync(work, { recursive: true }));
+
+  async function metricsOf(...args: string[]): Promise<Record<string, number>> {
+    const lines = (await hayate(root, work, ...args, '--json')).split('\n');
+    return JSON.parse(lines.findLast((line) => line.startsWith('{'))!).validation.metrics;
+  }
+  const set = (...settings: string[]) => settings.flatMap((each) => ['--set', `training.parameters.${each}`]);
+  const assertClose = (actual: number | undefined, expected: number | undefined) =>
+    assert.ok(Math.abs(actual! - expected!) < 1e-4, `${actual} instead of ${expected}`);
+
+  it('scores the held-out rows of the training data, and every row of a new file', async () => {
+    const trained = await metricsOf('run', 'labels.yaml', ...set('packing=false'));
+    const rows = readFileSync(path.join(work, 'labels.jsonl'), 'utf8').trim().split('\n');
+    writeFileSync(path.join(work, 'reversed.jsonl'), rows.toReversed().join('\n'));
+    assertClose((await metricsOf('evaluate', 'labels.yaml', '--data', 'reversed.jsonl'))['loss'], trained['loss']);
+
+    writeFileSync(path.join(work, 'new.jsonl'), rows.slice(0, 21).join('\n'));
+    const output = await hayate(root, work, 'evaluate', 'labels.yaml', '--data', 'new.jsonl');
+    assert.match(output, /validation data: 21 rows \(classification\): 21 kept/);
+    assert.doesNotMatch(output, /training data|training on|warning/);
+  });
+
+  const continued = set('model=job:stage', 'lora={}');
+  async function trainAfterAdapter() {
+    await metricsOf('run', 'stage.yaml', ...set('model=./base'));
+    return metricsOf('run', 'dpo.yaml', ...continued);
+  }
+
+  it('compares DPO with the adapter that it has started from', async () => {
+    const trained = await trainAfterAdapter();
+    assert.ok(Math.abs(trained['rewardMargin']!) > 1e-3);
+    const evaluated = await metricsOf('evaluate', 'dpo.yaml', ...continued);
+    for (const name of ['loss', 'rewardAccuracy', 'rewardMargin']) assertClose(evaluated[name], trained[name]);
+  });
+
+  it('gives the reward margin that PEFT computes, from a base model and from an adapter @long', async () => {
+    const adapter = path.join(work, '.hayate/volume/checkpoints/models/default/dpo');
+    const data = path.join(work, 'new.jsonl');
+    writeFileSync(data, readFileSync(path.join(work, 'pairs.jsonl'), 'utf8').split('\n').slice(0, 21).join('\n'));
+    async function assertMargin(reference: string) {
+      const input = JSON.stringify({ data, reference, adapter, merged: adapter });
+      const script = path.join(import.meta.dirname, 'chat/reference.py');
+      const printed = String(execFileSync(transformersPython(), [script, 'margins'], { input }));
+      const { rewardMargin } = await metricsOf('evaluate', 'dpo.yaml', '--data', data);
+      assertClose(rewardMargin, JSON.parse(printed.trimEnd().split('\n').at(-1)!).adapter);
+    }
+    await metricsOf('run', 'dpo.yaml');
+    await assertMargin(path.join(work, 'base'));
+    await trainAfterAdapter();
+    await assertMargin(path.join(adapter, '../stage'));
+  });
+
+  it('refuses a whole model of DPO, with advice that works @slow', async () => {
+    await metricsOf('run', 'dpo.yaml', ...set('lora=null'));
+    await assert.rejects(metricsOf('evaluate', 'dpo.yaml', ...set('lora=null')), /evaluate it with causal-lm/);
+    assert.ok((await metricsOf('evaluate', 'chats.yaml', '--model', 'job:dpo'))['loss']! > 0);
+  });
+});
