@@ -7,6 +7,9 @@ import { withRules } from './cel-rule.ts';
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 
+/** The share of the rows that a built-in program holds out. */
+export const defaultValidationSplit = 0.1;
+
 /** Advice for a boolean that is given in place of a string. */
 export const quotesAdvice = 'put it in quotes, because YAML reads y, n, yes, no, on and off as booleans';
 

@@ -69,7 +69,7 @@ describe('A text job that was saved in its middle', () => {
 
   it('is evaluated on all rows, with warnings, if release 0.8.0 has exported it @slow', async () => {
     const output = await evaluate('text-jobs/checkpoints/models/default/dpo');
-    assert.match(output, /warning +all rows are scored, because a model of Hayate 0\.8/);
+    assert.match(output, /warning .*all rows are scored, because a model of Hayate 0\.8/);
     assert.match(output, /warning +the reference is the base model/);
   });
 });

@@ -1,6 +1,6 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { defaultValidationSplit } from '@hayate/crds/program.ts';
 import { z } from 'zod';
-import { defaultValidationSplit } from '../data/content-split.ts';
 import type { Split } from '../data/plan/split.ts';
 import { addSummary } from '../data/scope.ts';
 import { quantizations } from '../engine/quantized-matrix.ts';

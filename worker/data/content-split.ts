@@ -11,9 +11,6 @@ import { formatInteger, formatPercent } from '../format.ts';
 
 export const splitHashBits = 48;
 
-/** The share of the rows that a built-in program holds out. */
-export const defaultValidationSplit = 0.1;
-
 /** Hashes the text of a row, or the name of an image, to a uniformly distributed number from 0 to below 1. */
 export function splitHashOf(content: string | Uint8Array): number {
   const digest = createHash('sha256').update(content).digest();

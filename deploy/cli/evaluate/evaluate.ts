@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { isAbsolute, resolve } from 'node:path';
-import { isS3 } from '@hayate/worker/io/storage/location.ts';
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { stringify } from 'yaml';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
@@ -50,7 +50,7 @@ function select(jobs: readonly Manifest[], wanted: string | undefined): readonly
 }
 
 function requireLocalModel({ file, namespace, name, object }: Manifest, directory: string): void {
-  if (isS3(object.spec.checkpoint?.directory ?? '') || hasSucceeded(namespace, name, directory)) return;
+  if (isS3Url(object.spec.checkpoint?.directory ?? '') || hasSucceeded(namespace, name, directory)) return;
   const lines = [
     `${name} has no model in ${directory}: it has not run here, or its latest run has not succeeded`,
     `  to train it here: npx hayate run ${shellQuote(file)}`,

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { defaultValidationSplit } from '@hayate/crds/program.ts';
 import { maxNameLength, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { defaultValidationSplit } from '@hayate/worker/data/content-split.ts';
 import { CommandError } from '../command-error.ts';
 import type { Manifest } from '../manifest.ts';
 
