@@ -245,9 +245,17 @@ function dataFilesAmong(all: readonly string[], directory: string, extensions: R
   const hasOtherData = all.some((name) => isDataFile(name, extensions) && !isTsv(name));
   const isData = (name: string) => isDataFile(name, extensions) && !(hasOtherData && isTsv(name));
   const ignored = all.filter((name) => !isData(name)).sort();
+  const isForTraining = (name: string) => /^train/i.test(nameOf(name));
+  const table = ignored.find((name) => isTsv(name) && extensions.test(name) && isForTraining(name));
+  const dataFiles = all.filter(isData);
+  if (table !== undefined && !dataFiles.some(isForTraining)) {
+    const problem = `the rows in ${directory} may be in ${listOfFiles([table])}, or in ${listOfFiles(dataFiles)}`;
+    const advice = `name the files themselves, such as ${table} for the first, or ${dataFiles[0]} for the second`;
+    throw new ProgramError('badData', `${problem}; ${advice}`);
+  }
   if (ignored.length > 0)
     addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);
-  return all.filter(isData);
+  return dataFiles;
 }
 
 const maxListedFiles = 5;

@@ -162,4 +162,11 @@ describe('a dataset with several splits', () => {
     assert.deepEqual([...scope.summaries.keys()], ['a: ignored 2 of its 3 files: "dataset_info.json", "more.tsv"']);
     await assert.rejects(open(server.path('b')), /save_to_disk.*to_parquet/);
   });
+
+  it('is refused if it would leave out train.tsv, unless that is a copy', async () => {
+    write(['a/train.tsv', 'a/README.txt', 'b/train.tsv', 'b/train.jsonl']);
+    await assert.rejects(open(server.path('a')), /may be in "train.tsv", or in "README.txt".*such as .*a\/train.tsv/);
+    assert.deepEqual(await open(server.path('a/train.tsv')), ['a/train.tsv']);
+    assert.deepEqual(await open(server.path('b')), ['b/train.jsonl']);
+  });
 });
