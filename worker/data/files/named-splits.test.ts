@@ -19,7 +19,7 @@ describe('a dataset with several splits', () => {
   }
   async function open(files: string | string[], scope = createScope()): Promise<string[]> {
     scope.host = { ...scope.host, env: { HF_ENDPOINT: server.url('') } };
-    const opened = await withScope(scope, () => openFiles(files, /\.jsonl?$/, {}));
+    const opened = await withScope(scope, () => openFiles(files, /\.(jsonl?|tsv)$/, {}));
     return opened.map(({ name }) => name.replace(`${server.directory}/`, ''));
   }
 
@@ -164,8 +164,8 @@ describe('a dataset with several splits', () => {
   });
 
   it('is refused if it would leave out train.tsv, unless that is a copy', async () => {
-    write(['a/train.tsv', 'a/README.txt', 'b/train.tsv', 'b/train.jsonl']);
-    await assert.rejects(open(server.path('a')), /may be in "train.tsv", or in "README.txt".*such as .*a\/train.tsv/);
+    write(['a/train.tsv', 'a/stats.json', 'b/train.tsv', 'b/train.jsonl']);
+    await assert.rejects(open(server.path('a')), /may be in "train.tsv", or in "stats.json".*such as .*a\/train.tsv/);
     assert.deepEqual(await open(server.path('a/train.tsv')), ['a/train.tsv']);
     assert.deepEqual(await open(server.path('b')), ['b/train.jsonl']);
   });
