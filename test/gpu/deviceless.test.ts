@@ -286,6 +286,32 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         }
   }
 
+  for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200'))
+    for (const [sharding, worldSize] of [
+      ['None', 1],
+      ['None', 8],
+      ['Full', 8],
+    ] as const)
+      it(`packs the rows of an encoder, with ${sharding} on ${worldSize} × ${gpu.name} @long`, async () => {
+        const { config, options } = models['roberta']!;
+        const program = defineTraining({
+          model: (tf) => fromConfig({ model_type: 'roberta', ...config }).build(tf, options),
+          loss: 'sparseSoftmaxCrossEntropy',
+          optimizer: () => ({ kind: 'adamw', learningRate: 1e-5, clip: { globalNorm: 1 } }),
+          data: () => [],
+          validation: { data: () => [], everySteps: 1, metrics: ['accuracy'] },
+        });
+        const rowLengths = { lengths: [20, 30, 40, 60, 90, 300], sequenceLength: 512 };
+        const example = { x: {}, y: new Int32Array(64), rowLengths };
+        const ranks = { ranks: { worldSize, ranksPerPod: worldSize }, singleRank: worldSize === 1, sharding };
+        const request = { program, parameters: {}, batchSize: 64, seed: 0, recycling: true, example, ...ranks };
+        const estimated = await planTraining(request, estimatedTarget(settings, true, gpu));
+        const planned = await planTraining(request, devicelessTarget(settings, gpu, withPlugin));
+        assert.ok(planned.rowPacking!.samples < 20);
+        assert.ok(peakBytes(estimated) >= peakBytes(planned), `${peakBytes(estimated)} < ${peakBytes(planned)}`);
+        assert.ok(!planned.notes.some((note) => note.startsWith(attentionFallback)), planned.notes.join('\n'));
+      });
+
   for (const head of ['trained rows of a tied head', 'LoRA with dropout on an untied lm_head'] as const)
     it(`needs about the memory of a frozen head, with and without a chunked loss: ${head}`, async () => {
       const target = devicelessTarget(settings, gpuModels.find(({ name }) => name === 'h100')!, withPlugin);

@@ -116,6 +116,22 @@ export const classifierTasks = {
   regression: regressionTask(texts, [0.5, 1, -0.25, 2, 0, 1.75, -1, 0.125, 1]),
 };
 
+/** Most of these pairs are short and a few are cut, so the passes of an encoder pack them. */
+export const unevenPairs: HeadTask = (() => {
+  const rows = [...Array(30).keys()];
+  const letters = (count: number, first: number) =>
+    long
+      .repeat(8)
+      .slice(first, first + count)
+      .trim();
+  const task = classTask(
+    rows.map((at) => letters(at % 7 === 0 ? 100 + 6 * at : 3 + ((11 * at) % 40), at)),
+    rows.map((at) => letters(3 + ((5 * at) % 30), 2 * at)),
+    rows.map((at) => at % 3),
+  );
+  return { ...task, parameters: { ...task.parameters, sequenceLength: 256 } };
+})();
+
 const preferences = [
   ['hi', 'yes', 'no'],
   ['a', 'b', 'c'],

@@ -37,7 +37,7 @@ def encoder(family):
 
     pieces = ids(["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", *letters, *(f"##{each}" for each in letters)])
     specials = ["<s>", "<pad>", "</s>", "<unk>", "<mask>"]
-    roberta = sizes | {"max_position_embeddings": 34, "type_vocab_size": 1}
+    roberta = sizes | {"max_position_embeddings": 258, "type_vocab_size": 1}
     return {
         "bert": (t.BertConfig(**sizes), t.BertTokenizer(pieces)),
         "distilbert": (t.DistilBertConfig(dim=8, hidden_dim=12, n_layers=2, n_heads=2), t.DistilBertTokenizer(pieces)),

@@ -13,7 +13,7 @@ import { engineEnvOf } from '../e2e/engine-env.ts';
 import { complete } from '../e2e/outcomes.ts';
 import { patience, type WorkerGroupOptions, WorkerRig } from '../e2e/worker-group.ts';
 import type { JobRequest, JobResult } from './hayate-process.ts';
-import { classifierTasks, type HeadTask, rewardTasks, sequenceLength } from './head-tasks.ts';
+import { classifierTasks, type HeadTask, rewardTasks, sequenceLength, unevenPairs } from './head-tasks.ts';
 import { architectures } from './random-case.ts';
 import { hayateServer, peerServer, type Server } from './servers.ts';
 
@@ -60,7 +60,8 @@ describe('round trips of heads, compared with transformers, PEFT and TRL @long',
 
   /** Writes a model and the task's rows, and returns a job whose every step has all rows. */
   async function prepare(family: string, task: HeadTask, head: 'classifier' | 'languageModel') {
-    await peer.call('write_base', { folder, family, head, length: sequenceLength, labels: task.outputs });
+    const length = task.parameters['sequenceLength'] ?? sequenceLength;
+    await peer.call('write_base', { folder, family, head, length, labels: task.outputs });
     const data = join(folder, 'data.jsonl');
     writeFileSync(data, task.rows.map((row) => JSON.stringify(row)).join('\n'));
     const model = join(folder, 'base');
@@ -138,6 +139,43 @@ describe('round trips of heads, compared with transformers, PEFT and TRL @long',
       assertClose((await run('evaluation', { ...request, parameters, steps: 0 })).metrics, job.metrics);
     });
   }
+
+  const xla = { env: { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' } };
+  const packedJobs: [family: string, title: string, attempts: Partial<WorkerGroupOptions>[]][] = [
+    ['distilbert', 'on one rank', [{ ...xla, worldSize: 1 }]],
+    ['bert', 'on three ranks', [{ ...xla, worldSize: 3, sharding: 'None' }]],
+    ['roberta', 'on three ranks with Full', [{ ...xla, worldSize: 3, sharding: 'Full' }]],
+    [
+      'xlm-roberta',
+      'in micro-batches with Optimizer',
+      [{ ...xla, worldSize: 2, sharding: 'Optimizer', microBatchSize: 8 }],
+    ],
+    [
+      'roberta',
+      'after a resume with fewer ranks',
+      [
+        { worldSize: 4, steps: 1 },
+        { worldSize: 1, attempt: 2 },
+      ],
+    ],
+  ];
+  for (const [family, title, attempts] of packedJobs)
+    it(`${family}, uneven pairs: has the same with packed passes ${title}`, async () => {
+      const job = { ...(await prepare(family, unevenPairs, 'classifier')), ...patience };
+      const rig = new WorkerRig();
+      try {
+        const results = await Array.fromAsync(attempts, (attempt) => complete(rig, { ...job, ...attempt }));
+        for (const { workers } of results) assert.match(workers[0]!.output, /each pass packs rows/);
+        const [report] = results.at(-1)!.reports;
+        const { metrics } = report!.validation!;
+        assertClose(metrics, { loss: (await trainPeer(unevenPairs)).finalLoss });
+        const model = join(rig.directory, report!.model!.replace(rig.directory, ''));
+        await checkWeights(model);
+        await checkPipeline(unevenPairs, metrics, model);
+      } finally {
+        await rig.close();
+      }
+    });
 
   it('has the same after a job has resumed with fewer ranks', async () => {
     const task = rewardTasks['rewards of texts'];

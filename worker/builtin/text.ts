@@ -9,6 +9,7 @@ import type { Task } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
 import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
+import { pickRowLengths } from '../data/plan/row-lengths.ts';
 import {
   type Part,
   planLength,
@@ -179,7 +180,7 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
       weight: part.weight,
       origin: part.origin,
     }));
-    const planned = { plan, split: contentSplit, text: describeText(sources, plan) };
+    const planned = { plan, split: contentSplit, text: await describeText(parameters, sources, plan) };
     return { ...mixture(`${split} data`, parts), planned };
   }
 
@@ -308,11 +309,17 @@ function digestOfRows(parts: readonly TextPart[], split: Split): unknown {
   return parts.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
 }
 
-function describeText(sources: readonly OpenedSource[], { sequenceLength, task }: TextPlan): TrainingText {
+async function describeText(
+  parameters: Parameters,
+  sources: readonly OpenedSource[],
+  { sequenceLength, task }: TextPlan,
+): Promise<TrainingText> {
   const data = sources.filter(({ isValidation }) => !isValidation);
   const hasRows = task === undefined && data.some(({ corpus }) => corpus.formats.join() !== 'text');
   const corpora = sources.map(({ corpus }) => corpus);
+  const isForEncoder = task !== undefined && !(await openScorer(parameters)).isDecoder;
   return {
+    rowLengths: isForEncoder ? pickRowLengths(corpora, sequenceLength) : undefined,
     hasChats: data.some(({ corpus }) => usesChatTemplate(corpus)),
     plainSources: plainSourcesAmong(data),
     shorterLengths: hasRows ? shorterLengthsOf(corpora, sequenceLength) : undefined,

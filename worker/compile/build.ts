@@ -41,6 +41,7 @@ import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import { compareRecycling } from './recycling.ts';
+import { describeRowPacking, type RowPacking } from './row-packing.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
 import type { BuildSummary } from './summary.ts';
@@ -101,8 +102,10 @@ export interface CompiledTraining {
    * The graph of one micro-batch. With the XLA engine, each node is a segment: a group of kernels compiled together.
    */
   graph: Graph;
-  /** The samples per rank and pass. A step has `strategy.microBatches` passes. */
+  /** The samples per rank and micro-batch. A step has `strategy.microBatches` of them. */
   microBatchSize: number;
+  /** Set if a micro-batch takes a varying number of passes, which pack its rows. Otherwise it takes one. */
+  rowPacking: RowPacking | undefined;
   /**
    * The traced graph, with one node per kernel. Its batch is `request.microBatchSize`, or else a rank's whole batch.
    */
@@ -220,6 +223,7 @@ export async function planTraining(
     ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder],
     notes: [
       ...describeLora(described.model),
+      ...describeRowPacking(planned.rowPacking),
       ...describeFp8(captured, planned.strategy, target),
       ...(segmentNotes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...segmentNotes]),
       ...(searchNote === undefined ? [] : [searchNote]),
@@ -291,6 +295,7 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
   const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
   const gpu = request.engine.allReduce?.device;
   const globalBatchSize = globalBatchSizeOf(request, training.machine.worldSize);
+  const passes = (globalBatchSize / ofPass.batchSize) * (training.rowPacking?.passes ?? 1);
   const choosesSharding = gpu !== undefined && (request.sharding ?? 'Auto') === 'Auto';
   return {
     kind: 'built',
@@ -304,10 +309,11 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     predictedPeakBytes: peakBytes(training),
     memoryAccount: training.memoryAccount,
     microBatches,
+    packedPasses: training.rowPacking && Math.round(microBatches * training.rowPacking.passes),
     choices: [...training.notes, ...training.optimizerCosts],
     engine: request.engine.name,
     parameters: parameterCount(graph),
-    stepWork: stepWork(graph, gpu, training.machine.precision, globalBatchSize / ofPass.batchSize),
+    stepWork: stepWork(graph, gpu, training.machine.precision, passes),
     datasetSize: training.data.samples,
     operations: training.update.operations,
     orderObstacle: training.orderObstacle,

@@ -10,7 +10,7 @@ import { communicationBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { type StateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
-import { countsDependOnData } from './plan-counts.ts';
+import { isLoadedAhead } from './plan-counts.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 
 /*
@@ -73,11 +73,11 @@ export function stepHostBytes(step: Step, worldSize: number): number {
 }
 
 /**
- * The host memory of the prefetch queue. If the loss is divided by a number of tokens, the tokens are counted one step
- * ahead, so the result includes the batches of two steps.
+ * The host memory of the prefetch queue. If the loss is divided by a number of tokens, or passes pack rows, a step's
+ * batch is loaded one step ahead, so the result includes the batches of two steps.
  */
 export function readAheadBytes({ graph, strategy, counts }: Step): number {
   const { slots, bytes } = queueSize(feedSpecs(graph));
-  const heldMicroBatches = countsDependOnData(counts?.graph) ? 2 * strategy.microBatches : 0;
+  const heldMicroBatches = isLoadedAhead(graph, counts?.graph) ? 2 * strategy.microBatches : 0;
   return bytes + (heldMicroBatches * bytes) / slots;
 }

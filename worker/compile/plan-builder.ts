@@ -20,6 +20,7 @@ import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { foldRepeats } from './rewrites/fold-repeats.ts';
+import { chooseRowPacking, type RowPacking } from './row-packing.ts';
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
@@ -51,9 +52,16 @@ export interface MicroBatchTrace extends Pick<CapturedTraining, 'graph' | 'count
   evaluationGraph: Graph | undefined;
 }
 
-/** Identifies the trace of a micro-batch, which depends on its size and on where its padding can begin. */
+/** Identifies the trace of a micro-batch, which depends on its size, its packing and where its padding can begin. */
 export function microBatchKey(request: PlanRequest): string {
-  return JSON.stringify([request.microBatchSize ?? request.batchSize, paddingStartsOf(request)]);
+  return JSON.stringify([request.microBatchSize ?? request.batchSize, request.packedSamples, paddingStartsOf(request)]);
+}
+
+/** How passes pack the rows of the request's micro-batches. Undefined if they do not. */
+export function rowPackingOf(request: PlanRequest, { compiler }: PlanTarget): RowPacking | undefined {
+  const { example, batchSize, microBatchSize: rows = batchSize, ranks } = request;
+  const job = { rows, worldSize: ranks?.worldSize ?? 1, device: compiler?.settings.device ?? 'cpu' };
+  return example?.rowLengths && chooseRowPacking(example.rowLengths, job);
 }
 
 type Derivation = { kind: 'folded'; periods: number } | { kind: 'step'; lossChunks: number; accumulates: boolean };
@@ -69,6 +77,8 @@ export class PlanBuilder {
   readonly target: PlanTarget;
   readonly traces: Traces;
   readonly machine: Machine;
+  /** By the size of a micro-batch. */
+  readonly #packings = new Map<number, RowPacking | undefined>();
 
   constructor(request: PlanRequest, target: PlanTarget, traces: Traces, machine: Machine) {
     this.request = request;
@@ -92,10 +102,13 @@ export class PlanBuilder {
     const { device } = this.machine;
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
-    const counts = countGraph && planCounts(countGraph, buckets, isSingleMean);
+    const rowPacking = this.packingOf(strategy);
+    const maxPasses = rowPacking && strategy.microBatches * this.microBatchSizeOf(strategy);
+    const counts = countGraph && planCounts(countGraph, buckets, isSingleMean, maxPasses);
     return {
       strategy,
       microBatchSize: this.microBatchSizeOf(strategy),
+      rowPacking,
       graph: step.graph,
       plan,
       update: this.modelUpdate(strategy, step, plan),
@@ -123,7 +136,9 @@ export class PlanBuilder {
     const { optimizer, training } = this.traces;
     const { compiler } = this.target;
     const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
-    const options = { ...this.request, ...strategy, recycling, forwardSegments: depth * strategy.forwardSegments };
+    const forwardSegments = depth * strategy.forwardSegments;
+    const packsRows = this.packingOf(strategy) !== undefined;
+    const options = { ...this.request, ...strategy, recycling, forwardSegments, packsRows };
     return compiler ? segmentedStep(graph, optimizer, options, compiler) : eagerStep(graph, optimizer, options);
   }
 
@@ -140,13 +155,10 @@ export class PlanBuilder {
     return orderEvaluation({ ...evaluation, graph }, this.target, strategy, gathers);
   }
 
-  modelUpdate(
-    { microBatches }: Strategy,
-    { graph, buckets, secondsOf, sharding }: OrderedStep,
-    plan: Plan,
-  ): ModelledUpdate {
+  modelUpdate(strategy: Strategy, { graph, buckets, secondsOf, sharding }: OrderedStep, plan: Plan): ModelledUpdate {
     const { clip = {} } = this.traces.optimizer;
     const isDrained = Boolean(this.request.maxSkippedSteps);
+    const microBatches = Math.round(strategy.microBatches * (this.packingOf(strategy)?.passes ?? 1));
     const planned = { graph, plan, buckets, microBatches, isDrained };
     return {
       sharding: sharding.kind,
@@ -167,9 +179,17 @@ export class PlanBuilder {
     return this.request.microBatchSize ?? Math.ceil(this.request.batchSize / microBatches);
   }
 
+  packingOf(strategy: Strategy): RowPacking | undefined {
+    const microBatchSize = this.microBatchSizeOf(strategy);
+    if (!this.#packings.has(microBatchSize))
+      this.#packings.set(microBatchSize, rowPackingOf({ ...this.request, microBatchSize }, this.target));
+    return this.#packings.get(microBatchSize);
+  }
+
   /** Traces one micro-batch of a strategy. Undefined if the model cannot be split into micro-batches of that size. */
   async traceOf(strategy: Strategy): Promise<MicroBatchTrace | undefined> {
-    const request = { ...this.request, microBatchSize: this.microBatchSizeOf(strategy) };
+    const packedSamples = this.packingOf(strategy)?.samples;
+    const request = { ...this.request, microBatchSize: this.microBatchSizeOf(strategy), packedSamples };
     const key = microBatchKey(request);
     const { microBatches } = this.traces;
     if (!microBatches.has(key)) microBatches.set(key, await this.#traceMicroBatch(request));
@@ -182,7 +202,9 @@ export class PlanBuilder {
     if (captured === undefined) return undefined;
     const { graph, countGraph, isSingleMean } = captured;
     const whole = { graph: training.graph, samples };
-    if (!scalesWithBatch(whole, { graph, samples: request.microBatchSize })) return undefined;
+    // Rows that may be packed are known to be independent, and their activations do not scale with their number.
+    const mayPack = request.example?.rowLengths !== undefined;
+    if (!mayPack && !scalesWithBatch(whole, { graph, samples: request.microBatchSize })) return undefined;
     const evaluated =
       evaluation &&
       (await traceEvaluation(ofOneMicroBatch(request), training.graph, this.target).catch(ignoreUnusableBatchSize));
@@ -198,7 +220,7 @@ export class PlanBuilder {
     if (folded === undefined) return undefined;
     // A sharded step needs no extra variables for gradient accumulation. It accumulates directly into the gradient
     // shards.
-    const accumulates = sharding === 'None' && microBatches > 1;
+    const accumulates = sharding === 'None' && (microBatches > 1 || this.packingOf(strategy) !== undefined);
     return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () =>
       chunkLoss(accumulates ? withGradientAccumulation(folded) : folded, lossChunks),
     );

@@ -14,20 +14,28 @@ export interface CountPlan {
   isSingleMean: boolean;
   /**
    * The communication bucket that sums the counts over all ranks. Its id is the next id after the ids of the gradient
-   * buckets. Undefined if there is only one rank.
+   * buckets. Undefined if there is only one rank. If passes pack rows, a flag for each pass that a step may have
+   * follows the counts. A rank sets the flags of the passes that it needs.
    */
   bucket: Bucket | undefined;
 }
 
 /**
- * Whether the counts depend on the data, as a number of tokens does. If the counts depend only on which samples are
- * padding, they are known before the batch is loaded.
+ * Whether the ranks need a step's data to agree on the step: for the number of passes that pack its rows, or for a
+ * count such as that of its tokens. Counts that depend only on which samples are padding are known without the data.
  */
-export function countsDependOnData(graph: Graph | undefined): boolean {
-  return graph !== undefined && dependentsOf(graph.nodes, batchFeeds(graph)).has(graph.outputs[0]!);
+export function isLoadedAhead(step: Graph, counts: Graph | undefined): boolean {
+  if (step.feeds.some(({ part }) => part === 'packing')) return true;
+  return counts !== undefined && dependentsOf(counts.nodes, batchFeeds(counts)).has(counts.outputs[0]!);
 }
 
-export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleMean: boolean): CountPlan {
+/** @param maxPasses the most passes of a step if their number varies, and otherwise 0 */
+export function planCounts(
+  graph: Graph,
+  gradients: readonly Bucket[],
+  isSingleMean: boolean,
+  maxPasses = 0,
+): CountPlan {
   const { steady } = planStep({
     graph,
     nodeBytes: outputBytes(graph),
@@ -39,7 +47,7 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleM
   const bucket =
     gradients.length === 0
       ? undefined
-      : { id: gradients.length, layer: 1, elements: terms, parts: [], holdsCounts: true };
+      : { id: gradients.length, layer: 1, elements: terms + maxPasses, parts: [], holdsCounts: true };
   return { graph, schedule: steady, terms, isSingleMean, bucket };
 }
 

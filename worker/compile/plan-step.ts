@@ -46,6 +46,8 @@ export interface StepOptions {
   transposedCopies?: number | undefined;
   /** The number of micro-batches in a step. Defaults to 1. */
   microBatches?: number | undefined;
+  /** Whether a micro-batch may take several passes. */
+  packsRows?: boolean;
 }
 
 /** A training step with a fixed execution order. With XLA, compile its nodes before calling `plan`. */
@@ -119,7 +121,7 @@ export function segmentedStep(
   const { rowChunks, headGroups, queryBlocks, replay, gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
-  const hasMicroBatches = microBatches > 1;
+  const hasMicroBatches = microBatches > 1 || options.packsRows === true;
   // If each rank keeps a full copy of the weights, gathering them needs no communication. In that case, always free the
   // gathered weights after the forward pass, and gather them again for the backward pass.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
@@ -148,6 +150,7 @@ export function segmentedStep(
     shardedWeights: sharding.weights,
     transposedCopies: transposesFp8 ? transposedCopies : undefined,
     skipsNonFinite,
+    sharesBackward: kind === 'None' && options.packsRows === true,
   });
   const { graph, buckets, gathers, prologue } = step;
   const variants = options.onlyEvaluates ? { actions: [], prologue } : step;

@@ -8,6 +8,7 @@ import { captureTraining } from '../graph/capture.ts';
 import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
+import { canRun } from './budget/estimate.ts';
 import { fastestStrategy } from './budget/search.ts';
 import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
@@ -23,6 +24,7 @@ import {
   PlanBuilder,
   type PlannerOptions,
   type PlanRequest,
+  rowPackingOf,
   type Traces,
 } from './plan-builder.ts';
 import { traceEvaluation } from './plan-evaluation.ts';
@@ -50,7 +52,9 @@ export class Planner {
   /** Throws for any error in the program's model, loss, metrics or optimizer. */
   static async trace(given: PlanRequest, target: PlanTarget): Promise<Planner> {
     checkSharding(given, target);
-    const request = { ...given, fusedAttention: target.compiler !== undefined, largeWeights: 'deferred' as const };
+    const fusedAttention = target.compiler !== undefined;
+    const packedSamples = rowPackingOf(given, target)?.samples;
+    const request = { ...given, fusedAttention, packedSamples, largeWeights: 'deferred' as const };
     const { program, parameters } = request;
     const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
     const captured = await captureTraining(request);
@@ -61,7 +65,12 @@ export class Planner {
     const evaluation = program.validation && (await traceEvaluation(ofPass, training.graph, target));
     const microBatches = new Map([[microBatchKey(request), { ...training, evaluationGraph: evaluation?.graph }]]);
     const traces = { optimizer, samples: ofPass.batchSize, training, evaluation, signatures, microBatches };
-    return new Planner(request, target, { ...traces, derived: new Map() });
+    const planner = new Planner(request, target, { ...traces, derived: new Map() });
+    const { machine, search } = planner;
+    const mayNotFit = packedSamples !== undefined && machine.deviceBytes < Infinity;
+    if (!mayNotFit || canRun(await search.choose(machine.deviceBytes), machine)) return planner;
+    // One pass of padded rows needs no gradient accumulators, so it may fit where packed passes do not.
+    return await Planner.trace({ ...given, example: { ...given.example!, rowLengths: undefined } }, target);
   }
 
   private constructor(requested: PlanRequest, target: PlanTarget, traces: Traces) {

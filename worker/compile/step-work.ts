@@ -18,7 +18,7 @@ export interface StepWork {
  * Counts the tokens and FLOPs of a step.
  * @param graph the traced pass, before activation recomputation is added
  * @param gpu the name of the device, for example 'NVIDIA H200'
- * @param passes the global batch size, divided by the batch size of `graph`
+ * @param passes how often all ranks together run `graph` in a step, on average
  */
 export function stepWork(
   graph: Graph,
@@ -30,10 +30,12 @@ export function stepWork(
     const { shape } = graph.values[feed.value]!;
     return feed.part === 'x' && feed.numEmbeddings !== undefined && shape[1]! > 1 ? [elementsOf(shape)] : [];
   });
+  const packed = graph.feeds.find(({ part }) => part === 'packing');
+  // Take the largest input and not the sum, since token ids, position ids and segment ids describe the same tokens.
+  const tokens = packed ? elementsOf(graph.values[packed.value]!.shape) : Math.max(...sequences);
   const model = gpu === undefined ? undefined : gpuModelOf(gpu);
   return {
-    // Take the largest input and not the sum, since token ids, position ids and segment ids describe the same tokens.
-    ...(sequences.length > 0 && { tokens: Math.round(passes * Math.max(...sequences)) }),
+    ...(sequences.length > 0 && { tokens: Math.round(passes * tokens) }),
     modelFlops: passes * graph.nodes.reduce((sum, node) => sum + 2 * modelMacs(graph, node), 0),
     ...(model && { peakFlopsPerSecond: model.flopsPerSecond[precision] }),
   };

@@ -21,8 +21,9 @@ export interface BuildSummary {
   predictedPeakBytes: number;
   /** Undefined on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
-  /** The number of forward and backward passes in a step. */
   microBatches: number;
+  /** The usual number of passes in a step, if they pack rows. Otherwise each micro-batch takes one. */
+  packedPasses?: number | undefined;
   /** Notes for the user about the planner's choices for this device, and about the cost of the optimizer's options. */
   choices: readonly string[];
   /**

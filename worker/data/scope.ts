@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
-import type { ShorterLength } from '../graph/example.ts';
+import type { RowLengths, ShorterLength } from '../graph/example.ts';
 import { throttled } from '../io/progress.ts';
 import { withoutSeed } from '../program/seeded-random.ts';
 import type { Length } from './epochs.ts';
@@ -22,6 +22,8 @@ export interface TrainingText {
   hasChats?: boolean;
   /** Values below the `sequenceLength` of a built-in program, in ascending order. */
   shorterLengths?: readonly ShorterLength[] | undefined;
+  /** Set for the rows of a built-in program's encoder. */
+  rowLengths?: RowLengths | undefined;
   /**
    * The sources whose prompts a built-in program trains as plain text, although the tokenizer has a chat template.
    * `number` counts from 1, and is undefined for the only source. `asChats` is the source in YAML, with the columns

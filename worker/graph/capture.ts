@@ -24,6 +24,7 @@ import {
   type Graph,
   type Node,
   type OneClassCheck,
+  rootOf,
   type Value,
   type ValueId,
   type Variable,
@@ -42,6 +43,7 @@ import { type CustomLossCall, resizedTraces } from './loss/resized-traces.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { type CaptureRequest, exampleFor, ofOneMicroBatch, outputsOf } from './model.ts';
+import { PackingFeeds } from './packing-feeds.ts';
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
@@ -93,7 +95,8 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
     const { recording, tree, backend } = session;
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
-    const padding = paddingStarts.length > 0 ? new Padding(recording, batchSize, paddingStarts) : undefined;
+    const isMasked = paddingStarts.length > 0 || feeds.packing !== undefined;
+    const padding = isMasked ? new Padding(recording, batchSize, paddingStarts) : undefined;
     const customLosses: CustomLossCall[] = [];
     const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
@@ -127,7 +130,8 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
       throw new GraphError('noGradient', 'the loss depends on no trainable weight of the model');
     }
     const { objective, scales, counts, isSingleMean } = run.result;
-    const graph = finish(recording, { variables, feeds: [...inputs(), ...scales], loss, outputs: [] });
+    const allFeeds = [...inputs(), ...(feeds.packing?.list ?? []), ...scales];
+    const graph = finish(recording, { variables, feeds: allFeeds, loss, outputs: [] });
     const countGraph =
       counts && finish(recording, { variables: [], feeds: inputs(), outputs: [recording.valueOf(counts)] });
     const initial = variables.map(
@@ -144,7 +148,8 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
     const described = { model: await checkExport(session, model, modelInputs), frozen };
     const [lossObstacle] = firstLossCalls.flatMap((each) => customLossObstacle(backend, each) ?? []);
     const addedObstacle = addedLossObstacle(recording, call.result.addedLosses, feeds);
-    const splitObstacle = sampleDependence(graph, batchSize, lossObstacle ?? addedObstacle);
+    const samples = request.packedSamples ?? batchSize;
+    const splitObstacle = sampleDependence(graph, samples, lossObstacle ?? addedObstacle);
     return { graph, initial, described, objective, countGraph, isSingleMean, splitObstacle, notes };
   });
   if (paddingStarts.length === 0) return captured;
@@ -191,6 +196,7 @@ export async function captureEvaluation<P>(
   return withSession(request, (session) => {
     const { recording, tree, backend } = session;
     const feeds = inputFeeds(session, request);
+    const padding = feeds.packing && new Padding(recording, request.batchSize, []);
     const customMetrics: [what: string, call: CustomLossCall][] = [];
     const onCustomMetric = (what: string, call: CustomLossCall) => void customMetrics.push([what, call]);
     const requireOneClass = (y: Tensor, check: OneClassCheck) => {
@@ -203,7 +209,8 @@ export async function captureEvaluation<P>(
     };
     const { result } = forward(session, () => {
       const { call, objective, routings } = predict(session, request, feeds, false);
-      const { predictions, masks } = call.result;
+      const { predictions } = call.result;
+      const masks = padding ? [padding.mask] : call.result.masks;
       const scores = scoresOf(recording, predictions, objective);
       const fed = feedTargets(session, objective, feeds);
       const outputs = outputsOf(tree.model, predictions).map(({ name }, output) => ({
@@ -236,7 +243,8 @@ export async function captureEvaluation<P>(
     });
     const variables = usedVariables(recording, request.variables);
     const outputs = [recording.valueOf(result.numbers), ...result.rowOutputs];
-    const graph = finish(recording, { variables, feeds: feeds.list, outputs });
+    const ofPass = padding ? [padding.feed, ...feeds.packing!.list] : [];
+    const graph = finish(recording, { variables, feeds: [...feeds.list, ...ofPass], outputs });
     // The traces are made only for their check of broadcasts.
     for (const [what, call] of customMetrics) resizedTraces(backend, what, call);
     return { graph, metrics: result.metrics };
@@ -276,9 +284,11 @@ function usedVariables(recording: Recording, trained: readonly Variable[]): Vari
 interface Feeds {
   list: Feed[];
   tensors: Tensor[];
+  packing: PackingFeeds | undefined;
 }
 
-function inputFeeds<P>({ tree, recording }: Session, { batchSize, example }: CaptureRequest<P>): Feeds {
+function inputFeeds<P>({ tree, recording }: Session, request: CaptureRequest<P>): Feeds {
+  const { batchSize, example, packedSamples } = request;
   const { model } = tree;
   const tensors = model.inputs.map((input) => {
     const shape = [batchSize, ...input.shape.slice(1)] as number[];
@@ -290,7 +300,8 @@ function inputFeeds<P>({ tree, recording }: Session, { batchSize, example }: Cap
     const isImage = tensor.dtype === 'float32' && preprocessing?.shape.join() === tensor.shape.slice(1).join();
     return { part: 'x', name, value: recording.valueOf(tensor), ...(isImage && { preprocessing }) };
   });
-  return { list, tensors };
+  const packing = packedSamples === undefined ? undefined : new PackingFeeds(recording, packedSamples, tensors[0]!);
+  return { list, tensors, packing };
 }
 
 function feedTargets({ recording }: Session, { targets }: Objective, { list }: Feeds): Tensor[] {
@@ -302,10 +313,12 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
 }
 
 /** Applies the model, then sets `recording.isLoss`, so that later ops count as part of the loss or the metrics. */
-function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, list }: Feeds, training: boolean) {
+function predict<P>(session: Session, request: CaptureRequest<P>, feeds: Feeds, training: boolean) {
+  const { tensors, list, packing } = feeds;
   const { tree, recording } = session;
   const modelInputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
-  const apply = () => applyModel(session, modelInputs, training);
+  const applyTo = (inputs: Tensor[]) => applyModel(session, inputs, training);
+  const apply = () => packing?.apply(modelInputs, applyTo) ?? applyTo(modelInputs);
   const traced = () => traceCall(session, apply, ({ predictions, addedLosses }) => [...predictions, ...addedLosses]);
   const { result: call, routings } = recordRouting(recording, tree, traced);
   recording.isLoss = true;
@@ -386,6 +399,7 @@ function constantOf(values: Float32Array): Tensor {
 /** Sets `numEmbeddings` on each graph input that indexes an embedding or `tf.gather`, directly or after a reshape. */
 function withEmbeddingSizes(graph: Graph): Graph {
   const sizes = new Map<ValueId, number>();
+  const packing = new Set(graph.feeds.flatMap(({ part, value }) => (part === 'packing' ? value : [])));
   const limit = (value: ValueId, size: number) => sizes.set(value, Math.min(size, sizes.get(value) ?? size));
   for (const node of graph.nodes.toReversed()) {
     const { kernel, inputs, attrs, outputs } = node;
@@ -393,7 +407,8 @@ function withEmbeddingSizes(graph: Graph): Graph {
     const size = sizes.get(outputs[0] as ValueId);
     if (kernel === 'GatherV2')
       limit(inputs['indices'] as ValueId, (graph.values[x] as Value).shape.at(attrs['axis'] as number) as number);
-    else if (size !== undefined && preservesIndices(node)) limit(x, size);
+    const packsRows = kernel === 'GatherV2' && packing.has(rootOf(graph, inputs['indices'] as ValueId));
+    if (size !== undefined && (packsRows || preservesIndices(node))) limit(x, size);
   }
   const feeds = graph.feeds.map((feed) => {
     const numEmbeddings = sizes.get(feed.value);

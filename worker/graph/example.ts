@@ -9,6 +9,12 @@ export interface ShorterLength {
   cutRows: number;
 }
 
+/** The lengths of some rows, picked at random, that a built-in program pads to `sequenceLength` for an encoder. */
+export interface RowLengths {
+  lengths: readonly number[];
+  sequenceLength: number;
+}
+
 /** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
   /** True if the example may have any number of samples, as an element of a `tf.data` dataset does. */
@@ -21,6 +27,8 @@ export interface Example extends Batch {
   metadata?: ModelMetadata;
   /** What the planner may advise if the job does not fit its memory, in ascending order. */
   shorterLengths?: readonly ShorterLength[];
+  /** Set if passes may pack the rows. */
+  rowLengths?: RowLengths | undefined;
 }
 
 /**

@@ -140,6 +140,11 @@ export interface SampleMaskFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'sampleMask';
 }
 
+/** An input that says where a pass puts the rows of its micro-batch. See packing-feeds.ts. */
+export interface PackingFeed extends Pick<Feed, 'name' | 'value'> {
+  part: 'packing';
+}
+
 /**
  * A serializable training or inference step, with nodes in topological order. `loss` is a scalar and is unset for
  * inference. `outputs` are read back to the host.
@@ -151,8 +156,8 @@ export interface Graph {
   constants: readonly Constant[];
   residents?: readonly Resident[];
   randomInputs: readonly RandomInput[];
-  /** The graph's inputs, in the order x, y, sampleWeight, sampleMask, lossScale. */
-  feeds: readonly (Feed | SampleMaskFeed | LossScaleFeed)[];
+  /** The graph's inputs, in the order x, y, sampleWeight, sampleMask, packing, lossScale. */
+  feeds: readonly (Feed | SampleMaskFeed | PackingFeed | LossScaleFeed)[];
   loss?: ValueId;
   outputs: readonly ValueId[];
   /** Layers are numbered from 1 to layerCount. */
@@ -192,7 +197,9 @@ export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
 }
 
 export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
-  return graph.feeds.filter((feed) => feed.part !== 'sampleMask' && feed.part !== 'lossScale');
+  return graph.feeds.filter(
+    (feed) => feed.part !== 'sampleMask' && feed.part !== 'packing' && feed.part !== 'lossScale',
+  );
 }
 
 /** Returns the values in `sources`, and all values that depend on them directly or indirectly. */

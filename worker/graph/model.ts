@@ -22,6 +22,8 @@ export interface CaptureRequest<P> {
   paddingSamples?: number;
   /** Samples per rank and pass. A training step is traced for one micro-batch of this size. Defaults to `batchSize`. */
   microBatchSize?: number | undefined;
+  /** If set, a pass packs some rows of its micro-batch into this many samples. See packing-feeds.ts. */
+  packedSamples?: number | undefined;
   seed: number;
   /** An example batch, used to infer the dtype and shape of y. See `objectiveOf`. */
   example?: Example | undefined;

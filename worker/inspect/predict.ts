@@ -58,8 +58,10 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   const { training, workers, memory } = spec;
   const job = await loadJob(run);
   const { program, context } = job;
-  // Tokenizing is slow, so read the data only if the graph or the number of steps depends on the data.
-  const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
+  // Tokenizing is slow, so read the data only if the graph or the number of steps depends on the data. The size of a
+  // classifier's passes follows from the lengths of its rows.
+  const shapesGraph = needsExample(program.loss) || training.program.builtin === 'text-classification';
+  const needsData = shapesGraph || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
   const data = needsData ? await openData(run, job) : undefined;
   const steps = data === undefined ? training.steps : totalSteps(training, data.samples);
   const epochs = training.epochs ?? epochsOfSteps(training, data?.samples);

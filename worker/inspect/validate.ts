@@ -118,7 +118,12 @@ function paddingWarnings(
  * patterns in the graph are detected, so an empty list does not prove that the results are independent of the split.
  */
 export function splitWarnings(
-  { captured: graph, microBatchSize, validation }: Pick<CompiledTraining, 'captured' | 'microBatchSize' | 'validation'>,
+  {
+    captured: graph,
+    microBatchSize,
+    rowPacking,
+    validation,
+  }: Pick<CompiledTraining, 'captured' | 'microBatchSize' | 'rowPacking' | 'validation'>,
   globalBatchSize: number,
 ): string[] {
   const warnings: string[] = [];
@@ -134,7 +139,7 @@ export function splitWarnings(
   const advice = 'to compare runs of different sizes, give them the same training.microBatchSize';
   if (graph.nodes.some(({ kernel }) => kernel === 'BatchNormTraining'))
     warnings.push(`batch normalization computes its statistics from ${scope}; ${advice}, or use layerNormalization`);
-  if (comparesSamples(graph, microBatchSize))
+  if (rowPacking === undefined && comparesSamples(graph, microBatchSize))
     warnings.push(`samples are compared with each other, as in a contrastive loss, but only ${scope}; ${advice}`);
   if (graph.randomInputs.length > 0)
     warnings.push(

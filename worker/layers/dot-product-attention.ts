@@ -1,5 +1,6 @@
 import * as tf from '@tensorflow/tfjs-core';
 import type { DecodingCache } from './decoding-cache.ts';
+import { rowStartsOf } from './packed-rows.ts';
 import { type Rotary, rotate } from './rotary.ts';
 
 export interface AttentionCall {
@@ -10,7 +11,7 @@ export interface AttentionCall {
   v: tf.Tensor4D;
   /** Boolean `[batchSize, keys]`, false for padding. */
   mask: tf.Tensor | undefined;
-  /** Int32 `[batchSize, queries]`: each query's position in its document. Keys of earlier documents are hidden. */
+  /** Int32 `[batchSize, queries]`: each query's position in its document. Keys of other documents are hidden. */
   positions?: tf.Tensor;
   maxDocuments?: number | undefined;
   /** `[heads]`: the attention sinks. A sink is an extra, unscaled logit in the softmax, and has no value vector. */
@@ -93,10 +94,16 @@ function softmaxWithSinks(scores: tf.Tensor, sinks: tf.Tensor): tf.Tensor {
   return tf.slice(tf.softmax(tf.concat([scores, column], 3)), [0, 0, 0, 0], scores.shape);
 }
 
+function inSameDocument(positions: tf.Tensor): tf.Tensor {
+  const starts = rowStartsOf(positions);
+  const length = positions.shape[1]!;
+  return tf.cast(tf.equal(tf.reshape(starts, [-1, 1, length, 1]), tf.reshape(starts, [-1, 1, 1, length])), 'float32');
+}
+
 /** A mask of 1s and 0s that broadcasts to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
 function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall, past: number): tf.Tensor | undefined {
   const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
-  if (!causal) return unpadded;
+  if (!causal) return positions ? inSameDocument(positions) : unpadded;
   const indices = (length: number, first = 0) => Int32Array.from({ length }, (_, index) => first + index);
   const queryIndices = indices(q.shape[1], past);
   const keyIndices = indices(k.shape[1]);

@@ -5,6 +5,7 @@ import { decodingCache } from './decoding-cache.ts';
 import { cachedAttention, dotProductAttention } from './dot-product-attention.ts';
 import { kerasMaskOf } from './keras-masks.ts';
 import { type Adapter, createAdapter, type LoraOptions } from './lora.ts';
+import { packedRows } from './packed-rows.ts';
 import { createRmsNorm, type Normalization } from './rms-normalization.ts';
 import { type Rotary, rotate } from './rotary.ts';
 
@@ -128,13 +129,13 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
     const cache = decodingCache();
     const length = cache?.maxLength ?? x.shape[1]!;
-    const positions = packed ? others[0] : undefined;
+    const positions = packed ? others[0] : packedRows()?.positions;
     // Rotary embeddings depend only on relative positions, so they need not restart at each packed document.
     const positioned = (which: 'q' | 'k', tensor: tf.Tensor4D) => {
       const normalized = (this.norms.get(which)?.(tensor) ?? tensor) as tf.Tensor4D;
       return rotary && !cache ? rotate(normalized, rotary, 0, positions) : normalized;
     };
-    const explicitMask = packed ? undefined : others.find(({ rank }) => rank === 2);
+    const explicitMask = positions ? undefined : others.find(({ rank }) => rank === 2);
     const kerasMask = kerasMaskOf(context);
     if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);
     const projected = this.adapt('q', x, q, training);

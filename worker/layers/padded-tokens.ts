@@ -1,6 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
+import { packedRows, rowStartsOf, tokensAt } from './packed-rows.ts';
 
 /* These layers recognize padding by its token id. They count in int32, because bfloat16 is exact only up to 256. */
 
@@ -18,7 +19,10 @@ export class UnpaddedPositions extends ConfiguredLayer<PaddedTokensOptions> {
   protected forward([ids]: [tf.Tensor]): tf.Tensor {
     const padId = integer(this.options.padTokenId);
     const isToken = asInteger(tf.notEqual(ids, padId));
-    return tf.add(tf.mul(tf.cumsum(isToken, 1), isToken), padId);
+    const inSample = tf.cumsum(isToken, 1);
+    const packed = packedRows();
+    const beforeRow = packed && tokensAt(tf.sub(inSample, isToken), rowStartsOf(packed.positions));
+    return tf.add(tf.mul(beforeRow ? tf.sub(inSample, beforeRow) : inSample, isToken), padId);
   }
 }
 

@@ -2,6 +2,7 @@ import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 import { decodingCache } from './decoding-cache.ts';
+import { packedRows } from './packed-rows.ts';
 
 export interface PositionEmbeddingOptions extends LayerOptions {
   /** The number of positions, like `max_position_embeddings` in transformers. Default: the input's length. */
@@ -26,7 +27,7 @@ export class PositionEmbedding extends ConfiguredLayer<PositionEmbeddingOptions>
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
     const table = this.embeddings.read();
-    const positions = decodingCache()?.positions;
+    const positions = (decodingCache() ?? packedRows())?.positions;
     if (positions) return tf.add(x, tf.reshape(tf.gather(table, tf.reshape(positions, [-1])), x.shape));
     return tf.add(x, x.shape[1] === table.shape[0] ? table : tf.slice(table, [0, 0], x.shape.slice(1)));
   }

@@ -128,7 +128,7 @@ export interface RepeatedPass {
  */
 export function passesOfStep(plan: Plan, microBatches: number, start: keyof Schedules): RepeatedPass[] {
   const { accumulating } = plan;
-  if (accumulating === undefined) return [{ schedule: plan[start], count: 1 }];
+  if (accumulating === undefined || microBatches === 1) return [{ schedule: plan[start], count: 1 }];
   const passes = [
     { schedule: accumulating[start], count: 1 },
     { schedule: accumulating.first, count: microBatches - 2 },

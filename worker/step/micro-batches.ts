@@ -1,6 +1,6 @@
 import { samplesOfRank } from '@hayate/crds/world-size.ts';
 import { globalBatchSizeOf } from '../compile/build.ts';
-import { type CountPlan, countsDependOnData } from '../compile/plan-counts.ts';
+import { type CountPlan, isLoadedAhead } from '../compile/plan-counts.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { streamCount } from '../data/files/order.ts';
 import type { PreparedBatch } from '../data/queue.ts';
@@ -9,28 +9,40 @@ import type { HostData } from '../engine/tensor.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { batchFeeds } from '../graph/graph.ts';
 import type { RunRequest } from './messages.ts';
+import { emptyPass, type PassShape, packedPassesOf, passShapeOf } from './packed-passes.ts';
 import { readNow, type StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
 type Feeds = readonly HostData[];
 
-export interface MicroBatch {
+export interface PassInputs {
   /**
-   * The inputs of the graph: the data, the sample mask if batches are padded, and a scale for each counted loss term.
+   * The inputs of the graph: the data, the sample mask if batches are padded, the layout of packed rows, and a scale
+   * for each counted loss term.
    */
   feeds: Feeds;
   /**
-   * The loss that the pass computes, including its scale factor, equals `lossWeight` times the micro-batch's mean loss.
-   * Undefined if the loss has several terms.
+   * The loss of a micro-batch's passes, including its scale factor, equals the sum of their `lossWeight` times the
+   * micro-batch's mean loss. Undefined if the loss has several terms.
    */
   lossWeight?: number | undefined;
+  /** The number of the step's micro-batches that are complete after this pass. */
+  microBatchesDone: number;
+}
+
+interface CountedPass {
+  /** Undefined if neither the counts nor the packing needed the data. It is then loaded when the pass begins. */
+  data: Feeds | undefined;
+  /** The inputs between the data and the scales. */
+  layout: Feeds;
+  firstCount: number;
+  microBatchesDone: number;
 }
 
 /** This rank's batch for one step, counted in advance. */
 interface CountedBatch {
-  /** `data` is undefined if the counts did not need it. It is then loaded when its pass begins. */
-  microBatches: { data: Feeds | undefined; firstCount: number }[];
+  passes: CountedPass[];
   /** For each loss term, the number of tokens or samples that the term counts in the whole batch. */
   counts: Float32Array;
 }
@@ -41,9 +53,11 @@ interface CountedBatch {
  * A loss term such as the mean over tokens is computed as a sum, times a scale factor. The factor divides the sum by
  * the count of the global batch, so the result does not depend on how the batch is split over ranks and micro-batches.
  *
- * Each pass loads and counts one micro-batch of the next step, so that loading overlaps with computation. The last pass
- * starts the all-reduce of the counts before it sends its gradients, so that the counts do not queue behind those
- * gradients. See docs/design/engines-and-memory.md.
+ * Each pass loads and counts one micro-batch of the next step, so that loading overlaps with computation. The pass that
+ * counts the last one starts the all-reduce of the counts, so that they do not queue behind the step's gradients.
+ *
+ * If passes pack rows, that all-reduce also tells how many passes the other ranks need. All ranks run the largest
+ * number, because each pass may have collectives. See docs/design/engines-and-memory.md.
  */
 export class MicroBatchSource {
   readonly shard: DataShard & StepRange & { globalBatchSize: number };
@@ -52,7 +66,8 @@ export class MicroBatchSource {
   readonly #batches: AsyncIterator<PreparedBatch>;
   /** For each micro-batch of a step, a list that holds its sample mask. The lists are empty if nothing is padded. */
   readonly #masks: readonly Feeds[];
-  readonly #countsNeedData: boolean;
+  readonly #packing: PassShape | undefined;
+  readonly #loadsAhead: boolean;
   /** The one-based step that `#ahead` belongs to. */
   #aheadStep: number;
   #current: (CountedBatch & { scales: Feeds }) | undefined;
@@ -65,8 +80,19 @@ export class MicroBatchSource {
     this.#trainer = trainer;
     this.#batches = data.training(feedSpecs(graph), this.shard);
     this.#masks = sampleMasksOf(request, this.shard.globalBatchSize);
-    this.#countsNeedData = countsDependOnData(request.training.counts?.graph);
+    this.#packing = passShapeOf(graph);
+    this.#loadsAhead = isLoadedAhead(graph, request.training.counts?.graph);
     this.#aheadStep = request.state.step;
+  }
+
+  /** The most passes that a step can have. Each row of a micro-batch may need its own. */
+  get maxPasses(): number {
+    return this.#masks.length * (this.#packing?.rows ?? 1);
+  }
+
+  /** The passes of the step that has begun. */
+  get passes(): number {
+    return this.#current?.passes.length ?? this.#masks.length;
   }
 
   /** If the loss needs counts, call before each step. Waits until all ranks have counted the step's batch. */
@@ -74,25 +100,33 @@ export class MicroBatchSource {
     const isFirstStep = this.#ahead === undefined;
     if (isFirstStep) for (const index of this.#masks.keys()) await this.#countAhead(plan, index);
     const batch = this.#ahead!;
-    // The optimizer divides the gradients by the passes of all ranks. The scale includes this factor to cancel the
-    // division.
-    const passes = this.#request.worldSize * this.#masks.length;
-    const scales = Array.from(this.#globalCounts(batch), (count) => Float32Array.of(count === 0 ? 0 : passes / count));
-    this.#current = { ...batch, scales };
+    const sums = this.#globalCounts(batch);
+    // The optimizer divides the gradients by the micro-batches of all ranks. The scale includes this factor to cancel
+    // the division.
+    const divisor = this.#request.worldSize * this.#masks.length;
+    const scaleOf = (count: number) => Float32Array.of(count === 0 ? 0 : divisor / count);
+    const mostPasses = sums.subarray(plan.terms).findLastIndex((ranks) => ranks > 0) + 1;
+    const passes = [...batch.passes];
+    while (passes.length < mostPasses)
+      passes.push({ ...passes.at(-1)!, layout: emptyPass(this.#packing!), firstCount: 0 });
+    this.#current = { ...batch, passes, scales: Array.from(sums.subarray(0, plan.terms), scaleOf) };
   }
 
   /**
-   * Returns the next micro-batch, whose zero-based position in its step is `index`. Its data is valid until the next
-   * call.
+   * Returns the inputs of the next pass, whose zero-based position in its step is `index`. They are valid until the
+   * next call.
    */
-  async next(index: number): Promise<MicroBatch> {
+  async next(index: number): Promise<PassInputs> {
     const { counts } = this.#request.training;
-    if (counts !== undefined) await this.#countAhead(counts, index);
-    const { microBatches, scales = [] } = this.#current ?? {};
-    const { data = await this.#load(), firstCount = 0 } = microBatches?.[index] ?? {};
+    if (counts === undefined)
+      return { feeds: [...(await this.#load()), ...this.#masks[index]!], microBatchesDone: index + 1 };
+    if (index < this.#masks.length) await this.#countAhead(counts, index);
+    const { passes, scales } = this.#current!;
+    const { data = await this.#load(), layout, firstCount, microBatchesDone } = passes[index]!;
     return {
-      feeds: [...data, ...this.#masks[index]!, ...scales],
-      lossWeight: counts?.isSingleMean ? firstCount * scales[0]![0]! : undefined,
+      feeds: [...data, ...layout, ...scales],
+      microBatchesDone,
+      lossWeight: counts.isSingleMean ? firstCount * scales[0]![0]! : undefined,
     };
   }
 
@@ -124,19 +158,37 @@ export class MicroBatchSource {
     const { reducer, steps } = this.#request;
     if (index === 0) {
       this.#aheadStep += 1;
-      this.#ahead = { microBatches: [], counts: new Float32Array(plan.terms) };
+      this.#ahead = { passes: [], counts: new Float32Array(plan.terms) };
     }
     const batch = this.#ahead!;
     if (this.#aheadStep <= steps) {
       // The data is copied, because the loader reuses its buffers.
-      const data = this.#countsNeedData ? (await this.#load()).map((feed) => feed.slice()) : undefined;
+      const data = this.#loadsAhead ? (await this.#load()).map((feed) => feed.slice()) : undefined;
       const countedData = data ?? batchFeeds(plan.graph).map(() => new Float32Array());
       const ownCounts = this.#count(plan, [...countedData, ...this.#masks[index]!]);
-      batch.microBatches.push({ data, firstCount: ownCounts[0]! });
+      const layouts = this.#layoutsOf(data, index);
+      for (const [at, layout] of layouts.entries()) {
+        const ends = at === layouts.length - 1;
+        batch.passes.push({
+          data,
+          layout,
+          firstCount: ends ? ownCounts[0]! : 0,
+          microBatchesDone: index + Number(ends),
+        });
+      }
       batch.counts = batch.counts.map((count, term) => count + ownCounts[term]!);
     }
     const isLast = index === this.#masks.length - 1;
-    if (isLast && plan.bucket !== undefined) reducer.submitValues(plan.bucket.id, batch.counts);
+    if (!isLast || plan.bucket === undefined) return;
+    const values = new Float32Array(plan.bucket.elements).fill(1, plan.terms, plan.terms + batch.passes.length);
+    values.set(batch.counts);
+    reducer.submitValues(plan.bucket.id, values);
+  }
+
+  #layoutsOf(data: Feeds | undefined, index: number): Feeds[] {
+    const masks = this.#masks[index]!;
+    if (this.#packing === undefined) return [masks];
+    return packedPassesOf(this.#request.training.graph, data!, masks[0]!.lastIndexOf(1) + 1);
   }
 
   #globalCounts({ counts }: CountedBatch): Float32Array {

@@ -10,12 +10,12 @@ import type { Reading } from './step-context.ts';
 import type { Peaks, StepMeter, Times } from './step-meter.ts';
 import type { Weights } from './weights.ts';
 
-/** The pass of one micro-batch, which may still be running on the device. */
+/** A pass, which may still be running on the device. */
 export interface InFlightPass {
   /** The one-based step that the pass belongs to. */
   step: number;
-  /** The zero-based position of the micro-batch in its step. */
-  index: number;
+  /** The number of the step's micro-batches that are complete after this pass. */
+  microBatchesDone: number;
   /** All values that the pass copies to the host. The pass ends when the last of them arrives. */
   readings: Reading[];
   /** Set when the pass has ended, which may be long before the pass is reported. */
@@ -62,7 +62,7 @@ export class StepReporter {
    * @throws NonFiniteError or AllReduceError
    */
   end(pass: InFlightPass, hasPendingUpdate: boolean): void {
-    const { step, index, lossWeight = 1 } = pass;
+    const { step, microBatchesDone, lossWeight = 1 } = pass;
     const { training, reducer, weights, meter, post } = this.#options;
     for (const { transfer } of pass.readings) training.request.engine.transfers?.wait(transfer);
     reducer.check();
@@ -82,7 +82,7 @@ export class StepReporter {
 
     const dataWarning = this.#dataStalls.record(times);
     if (dataWarning !== undefined) post({ kind: 'warning', message: dataWarning });
-    if (pass.ofStep === undefined) post({ kind: 'microBatch', done: index + 1, seconds: times.seconds });
+    if (pass.ofStep === undefined) post({ kind: 'microBatch', done: microBatchesDone, seconds: times.seconds });
     else post(this.#endStep(pass, pass.ofStep));
     for (const { step, reading } of pass.squaredNorms)
       post({ kind: 'gradientNorm', step, norm: weights.gradientScale * Math.sqrt(reading.data[0]!) });

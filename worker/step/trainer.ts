@@ -9,8 +9,7 @@ import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts
 import { Constraints } from './constraints.ts';
 import { Deviations } from './deviations.ts';
 import type { Finished, RunRequest, TrainingEvent } from './messages.ts';
-import { type MicroBatch, MicroBatchSource } from './micro-batches.ts';
-import type { StepRecorder } from './recorder.ts';
+import { MicroBatchSource, type PassInputs } from './micro-batches.ts';
 import { Recordings } from './recordings.ts';
 import { type Reading, type StepContext, StepReader } from './step-context.ts';
 import { type Moment, StepMeter } from './step-meter.ts';
@@ -25,7 +24,7 @@ type DueAfter = (step: number) => Pick<AfterStepInputs, 'isValidationStep' | 'is
 
 /**
  * Runs the training steps of one rank and owns its weights. A step is one optimizer update. It has one pass, forward
- * and backward, for each micro-batch.
+ * and backward, for each micro-batch, or a varying number if the passes pack rows.
  *
  * Steps are pipelined in two ways. The optimizer update of step N runs during the first forward pass of step N + 1. A
  * GPU also receives each pass before the host reads the loss of the previous pass. The pipeline is drained before
@@ -159,10 +158,11 @@ export class Trainer {
     return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, ...peaks };
   }
 
-  /** Runs a pass for each micro-batch of the next step. Returns the last pass, which has not been reported yet. */
+  /** Runs the passes of the next step. Returns the last pass, which has not been reported yet. */
   async #runPasses(): Promise<InFlightPass> {
-    const { plan, strategy } = this.#request.training;
-    const passes = passesOfStep(plan, strategy.microBatches, this.#hasPendingUpdate ? 'steady' : 'first');
+    const { plan } = this.#request.training;
+    await this.#awaitCounts();
+    const passes = passesOfStep(plan, this.#microBatches.passes, this.#hasPendingUpdate ? 'steady' : 'first');
     const schedules = passes.flatMap(({ schedule, count }) => Array<Schedule>(count).fill(schedule));
     const lastIndex = schedules.length - 1;
     for (let index = 0; index < lastIndex; index++) {
@@ -175,14 +175,14 @@ export class Trainer {
     return await this.#runPass(schedules[lastIndex]!, lastIndex);
   }
 
-  /** Starts the pass of the micro-batch at `index`, and then reports the previous pass. */
+  /** Starts the step's pass at `index`, and then reports the previous pass. */
   async #runPass(schedule: Schedule, index: number): Promise<InFlightPass> {
-    const { strategy, sharding } = this.#request.training;
+    const { sharding } = this.#request.training;
     const step = this.#completedSteps;
-    const isLast = index === strategy.microBatches - 1;
+    const isLast = index === this.#microBatches.passes - 1;
     const recorder = this.#recordings?.recorderOf(step + 1, { isFirst: index === 0, isLast });
-    const { feeds, lossWeight } = await this.#awaitMicroBatch(index, recorder);
-    const pass = step * strategy.microBatches + index;
+    const { feeds, ...ofInputs } = await this.#awaitInputs(index);
+    const pass = step * this.#microBatches.maxPasses + index;
     this.#losses.next();
     const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder });
     this.#reportInFlight();
@@ -192,23 +192,28 @@ export class Trainer {
     const updatedStep = this.#stepUpdatedIn(isLast);
     const hasNorm = this.#squaredNorm !== undefined && updatedStep !== undefined;
     const squaredNorms = hasNorm ? [{ step: updatedStep, reading: statistics[0]! }] : [];
-    return { step: step + 1, index, readings, loss, lossWeight, squaredNorms, roundingError };
+    return { step: step + 1, ...ofInputs, readings, loss, squaredNorms, roundingError };
   }
 
-  /** Waits for the data of a pass. Before the first pass of a step, also waits for the other ranks' counts. */
-  async #awaitMicroBatch(index: number, recorder: StepRecorder | undefined): Promise<MicroBatch> {
+  /** Waits for the other ranks' counts, which also decide the number of the next step's passes. */
+  async #awaitCounts(): Promise<void> {
     const { counts } = this.#request.training;
+    if (counts === undefined) return;
     const beforeWait = this.#inFlight && this.#meter.now();
-    if (index === 0 && counts !== undefined) {
-      recorder?.awaitCounts();
-      await this.#microBatches.beginStep(counts);
-      recorder?.pause();
-    }
-    const microBatch = await this.#microBatches.next(index);
+    const recorder = this.#recordings?.recorderOf(this.#completedSteps + 1, { isFirst: true, isLast: false });
+    recorder?.awaitCounts();
+    await this.#microBatches.beginStep(counts);
+    recorder?.pause();
+    this.#pollInFlight(beforeWait);
+  }
+
+  async #awaitInputs(index: number): Promise<PassInputs> {
+    const beforeWait = this.#inFlight && this.#meter.now();
+    const inputs = await this.#microBatches.next(index);
     // If the previous pass has ended meanwhile, count the whole wait toward the next pass. A GPU reports a stall a
     // little after the wait has ended, so the stall is certain to be known only when the next pass ends.
     this.#pollInFlight(beforeWait);
-    return microBatch;
+    return inputs;
   }
 
   /** Whether the optimizer update waits for an all-reduce. Otherwise the last pass of a step updates the weights. */

@@ -25,7 +25,8 @@ const maxMaskElements = 2 ** 31;
 const maxBlockElements = maxMaskElements / 2;
 
 const attentionsOf = ({ nodes }: Graph) => nodes.filter(({ kernel }) => kernel === 'Attention');
-const isPacked = ({ inputs }: Pick<Call, 'inputs'>) => 'positions' in inputs && !('mask' in inputs);
+const isPacked = ({ inputs, attrs }: Pick<Call, 'inputs' | 'attrs'>) =>
+  'positions' in inputs && !('mask' in inputs) && attrs['causal'] === true;
 
 /** The largest number of query heads in a graph's fused attention. 0 if it has none. */
 export function headCountOf(graph: Graph): number {

@@ -113,11 +113,15 @@ export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'bucket
 }
 
 /** Writes the gradients to their buffer. If the buffer is bfloat16, the gradients are rounded. */
-export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
+export function packGradients(
+  segment: SegmentBuilder,
+  { value, members }: GradientBuffer,
+  gradientOf: (variable: Variable) => LocalId,
+): void {
   const buffer = segment.typeOf(segment.use(value));
   const tensors = members.map(({ variable }) => {
     const shape = [elementsOf(variable.shape)];
-    return segment.call('Reshape', { x: segment.use(variable.localGradient) }, { ...buffer, shape }, { shape });
+    return segment.call('Reshape', { x: gradientOf(variable) }, { ...buffer, shape }, { shape });
   });
   segment.assign(value, segment.call('Concat', { tensors }, buffer, { axis: 0 }));
 }

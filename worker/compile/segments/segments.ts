@@ -16,7 +16,7 @@ import {
   waits,
 } from './gradient-buffers.ts';
 import { type OutlineOptions, Outliner } from './outline.ts';
-import { fill, SegmentBuilder } from './segment-builder.ts';
+import { fill, type LocalId, SegmentBuilder } from './segment-builder.ts';
 import { ShardCopies } from './sharded-buffer.ts';
 import type { ShardingOptions } from './sharded-gradients.ts';
 import { ShardedStep } from './sharded-step.ts';
@@ -41,6 +41,11 @@ export interface SegmentOptions extends OutlineOptions {
   sharding?: ShardingOptions | undefined;
   /** If true, the host skips the weight updates when a gradient is not finite. Requires `allReduce`. */
   skipsNonFinite?: boolean;
+  /**
+   * Whether the last pass of a step also only accumulates, and segments of their own then read the sums. That halves
+   * the compile time of the backward pass, and costs one more copy of the gradients in each step. Not with `sharding`.
+   */
+  sharesBackward?: boolean;
 }
 
 export interface SegmentedStep extends StepVariants {
@@ -100,15 +105,15 @@ export function segmentInference(
 
 /** Splits a training step and its weight updates into segments. The result is the same on every rank. */
 export function segmentTraining(captured: Graph, options: SegmentOptions): SegmentedStep {
-  const { optimizer, allReduce, sharding, skipsNonFinite = false } = options;
+  const { optimizer, allReduce, sharding, skipsNonFinite = false, sharesBackward = false } = options;
   const outliner = new Outliner(captured, options);
   const { step, source } = outliner;
   const updates = new WeightUpdates(step, source.variables, optimizer, sharding?.worldSize ?? 1);
   const sharded = sharding && new ShardedStep(outliner, updates, sharding);
-  const exchange = sharded ?? allReduceGradients(outliner, updates, allReduce);
+  const exchange = sharded ?? allReduceGradients(outliner, updates, allReduce, sharesBackward);
   const loss = step.add({ shape: [], type: 'f32' });
 
-  const parts = { outliner, updates, exchange, loss, skipsNonFinite };
+  const parts = { outliner, updates, exchange, loss, skipsNonFinite, sharesBackward };
   const actions = stepActions(parts, false);
   const accumulates = sharding?.hasMicroBatches || source.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? stepActions(parts, true) : undefined;
@@ -141,10 +146,12 @@ interface StepParts {
   exchange: GradientExchange<ShardCopies>;
   loss: ValueId;
   skipsNonFinite: boolean;
+  sharesBackward: boolean;
 }
 
 /** Returns the actions of one micro-batch. If `accumulates` is true, the pass only accumulates its gradients. */
-function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: StepParts, accumulates: boolean): Action[] {
+function stepActions(parts: StepParts, accumulates: boolean): Action[] {
+  const { outliner, updates, exchange, loss, skipsNonFinite, sharesBackward } = parts;
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
   const withLoss = segments[middle] as SegmentBuilder;
@@ -153,10 +160,12 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
 
   const { after, outputs } = exchange.send(segments, accumulates);
   const { isDeferred } = exchange;
+  const keepsSums = accumulates || sharesBackward;
   const local = source.variables.filter(({ kind }) =>
-    accumulates ? kind !== 'trained' : kind === 'accumulated' || !isDeferred,
+    keepsSums ? kind !== 'trained' : kind === 'accumulated' || !isDeferred,
   );
-  applyLocally({ outliner, updates }, segments, local, accumulates);
+  applyLocally({ outliner, updates }, segments, local, keepsSums);
+  if (sharesBackward && !accumulates && !isDeferred) after.at(-1)!.push(updateFromSums(outliner, updates));
 
   const { uploads, visits } = outliner.link(segments, outputs);
   const before = exchange.receive(visits.map(({ segment }) => segments[segment]!));
@@ -174,6 +183,7 @@ function allReduceGradients(
   outliner: Outliner,
   updates: WeightUpdates,
   options: SegmentOptions['allReduce'],
+  sharesBackward: boolean,
 ): GradientExchange {
   const { step, source, middle } = outliner;
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
@@ -195,7 +205,12 @@ function allReduceGradients(
     send(segments, accumulates) {
       const after = segments.map((): Action[] => []);
       for (const buffer of accumulates ? [] : buffers) {
-        packGradients(segments[buffer.segment]!, buffer);
+        const segment = sharesBackward ? new SegmentBuilder(step) : segments[buffer.segment]!;
+        const gradientOf = (variable: Variable) =>
+          sharesBackward ? takeSum(segment, source, variable) : segment.use(variable.localGradient);
+        packGradients(segment, buffer, gradientOf);
+        const place = { role: 'copy', layer: buffer.buckets[0]!.bucket.layer } as const;
+        if (sharesBackward) after[buffer.segment]!.push(outliner.addNode(segment, place));
         after[buffer.segment]!.push(...submissions(buffer));
       }
       return { after, outputs: [] };
@@ -207,6 +222,27 @@ function allReduceGradients(
       return before;
     },
   };
+}
+
+/** Reads the accumulated gradient of a trained variable, and resets its accumulator. */
+function takeSum(segment: SegmentBuilder, { variables }: Graph, trained: Variable): LocalId {
+  const { value, shape } = variables.find(
+    ({ kind, localGradient }) => kind === 'accumulated' && localGradient === trained.localGradient,
+  )!;
+  const sum = segment.use(value);
+  segment.assign(value, fill(segment, shape, 0));
+  return sum;
+}
+
+/** Updates the weights of a single rank from its accumulators. */
+function updateFromSums(outliner: Outliner, updates: WeightUpdates): Action {
+  const { step, source } = outliner;
+  const segment = new SegmentBuilder(step);
+  const trained = source.variables.filter(({ kind }) => kind === 'trained');
+  const gradients = trained.map((variable): [Variable, LocalId] => [variable, takeSum(segment, source, variable)]);
+  updates.apply(segment, gradients, 1);
+  // The role `update` would defer the segment to the next step.
+  return outliner.addNode(segment, { role: 'backward', layer: 1 });
 }
 
 /** Updates each variable in the last segment that uses it. */

@@ -128,6 +128,8 @@ export class WeightUpdates {
    * its average is stored.
    */
   assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
+    // An accumulator may hold a NaN, because no update follows a non-finite loss.
+    if (kind === 'accumulated') return segment.assign(value, result);
     const before = segment.use(value);
     const type = segment.typeOf(before);
     let after = result;

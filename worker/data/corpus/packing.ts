@@ -89,6 +89,11 @@ export function packRows(lengths: Uint32Array, sequenceLength: number, maxRows: 
   return { order, sampleEnds };
 }
 
+/** The number of samples that {@link packRows} gives without a limit on their rows. */
+export function countBins(lengths: Uint32Array, sequenceLength: number): number {
+  return binCount(fillBins(lengths, sequenceLength, Infinity));
+}
+
 /** If a sample has more documents than this, cuDNN's packed attention needs more memory than an attention mask. */
 export const maxUsefulDocuments = 16;
 /** The largest acceptable fraction of padding in the samples. */
@@ -105,7 +110,7 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
   for (const factor of [1, 2, 3, 4]) {
     const sequenceLength = Math.min(maxLength, factor * request.sequenceLength);
     const { counts, lengths } = piecesOf(rows, { ...request, sequenceLength });
-    const samples = binCount(fillBins(lengths, sequenceLength, Infinity));
+    const samples = countBins(lengths, sequenceLength);
     if (samples < minSamples) break;
     const padding = 1 - counts.positions / (samples * sequenceLength);
     if (padding < best.padding) best = { sequenceLength, padding };

@@ -38,7 +38,7 @@ interface Run {
 
 export class Padding {
   readonly feed: SampleMaskFeed;
-  readonly #mask: Tensor;
+  readonly mask: Tensor;
   /**
    * Splits a micro-batch into at most three ranges of samples. All ranks use the same ranges. In any one micro-batch,
    * each range holds either only real samples or only padding.
@@ -47,20 +47,20 @@ export class Padding {
 
   /** @param paddingStarts the result of {@link paddingStartsOf} */
   constructor(recording: Recording, microBatchSize: number, paddingStarts: readonly number[]) {
-    this.#mask = recording.feed([microBatchSize], 'float32');
-    this.feed = { part: 'sampleMask', name: 'sampleMask', value: recording.valueOf(this.#mask) };
+    this.mask = recording.feed([microBatchSize], 'float32');
+    this.feed = { part: 'sampleMask', name: 'sampleMask', value: recording.valueOf(this.mask) };
     const starts = [...new Set([0, ...paddingStarts])].sort((a, b) => a - b);
     this.#runs = starts.map((start, at) => ({ start, size: (starts[at + 1] ?? microBatchSize) - start }));
   }
 
   extend(mask: Mask): Tensor {
-    return mask === undefined ? this.#mask : masked(mask, this.#mask);
+    return mask === undefined ? this.mask : masked(mask, this.mask);
   }
 
   /** Evaluates a custom loss on each range in `#runs` and sums the results. Ranges of padding contribute zero. */
   customLoss({ loss, given }: CustomLossCall): Ratio[] {
     const termsByRun = this.#runs.map((run) => {
-      const isReal = tf.reshape(tf.slice(this.#mask, run.start, 1), []);
+      const isReal = tf.reshape(tf.slice(this.mask, run.start, 1), []);
       const ratios = loss(samplesOf(given, run)).map((mean) => toRatio(mean, run.size));
       return ratios.map(({ sum, count }) => ({ sum: tf.mul(sum, isReal), count: tf.mul(count, isReal) }));
     });

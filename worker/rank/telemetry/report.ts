@@ -205,7 +205,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     rank,
     worldSize,
     ranksPerHost: plan.ranksPerHost,
-    ...(built.microBatches > 1 && { microBatches: built.microBatches }),
+    ...(passesOf(built) > 1 && { microBatches: passesOf(built) }),
     order: plan.order,
     chunkBytes: plan.chunkBytes,
     constants,
@@ -419,9 +419,11 @@ function epochOf({ epochs, globalBatchSize, step, lossStep = step }: Run): Pick<
   return { epoch: Math.min(total, samples / datasetSize) };
 }
 
+const passesOf = ({ packedPasses, microBatches }: NonNullable<Run['built']>) => packedPasses ?? microBatches;
+
 /** The lower bound of the last recorded step. Undefined with micro-batches, of which a recording covers only one. */
 export function limitsOf({ delay, built }: Run): FinalReport['communication']['limits'] {
-  if (delay === undefined || built?.microBatches !== 1) return undefined;
+  if (delay === undefined || built === undefined || passesOf(built) > 1) return undefined;
   return { stepLowerBoundSeconds: delay.lowerBoundSeconds, causes: delay.causes };
 }
 

@@ -5,12 +5,12 @@ import { type EvaluationPlan, traceEvaluation } from '../../compile/plan-evaluat
 import { targetOf } from '../../compile/plan-target.ts';
 import { feedSpecs } from '../../data/batch.ts';
 import type { PreparedBatch } from '../../data/queue.ts';
-import type { SampleOutputs } from '../../data/results/row-result.ts';
 import type { HostData } from '../../engine/tensor.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { type MetricLayout, splitStatistics } from '../../graph/loss/statistics.ts';
 import { withBatchSize } from '../../graph/model.ts';
 import type { MetricSum } from '../../membership/generated/control.ts';
+import { packedPassesOf } from '../packed-passes.ts';
 import { readNow, type StepContext } from '../step-context.ts';
 import { trainStep } from '../train-step.ts';
 import { openLedger, type Weights } from '../weights.ts';
@@ -66,7 +66,7 @@ export class Evaluator {
    * @param onRows gets the results of each batch's rows, if the program has any
    */
   async evaluate(isStopped: () => boolean, onRows: (lines: Uint8Array) => void): Promise<MetricSum[] | undefined> {
-    const { clock, warn, training } = this.#options;
+    const { clock, warn, training, evaluation } = this.#options;
     const startedMs = clock();
     const pass = this.#begun ?? (await this.#read());
     this.#begun = undefined;
@@ -78,20 +78,28 @@ export class Evaluator {
     try {
       for (let { next } = pass; next.done !== true; next = await pass.chunks.next()) {
         const { samples, feeds, indices } = next.value;
-        if (opened?.samples !== samples) {
+        // Packed passes mask the rows that a short batch lacks, so it needs no graph of its own.
+        const size = training.rowPacking ? evaluation.batchSize : samples;
+        if (opened?.samples !== size) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
-          opened = this.open(samples, await this.whileCompiling(this.#plannedFor(samples)));
+          opened = this.open(size, await this.whileCompiling(this.#plannedFor(size)));
         }
-        if (!this.joinBatch(isStopped)) return undefined;
-        const [statistics, ...rowOutputs] = forwardPass(opened, feeds) as [Float32Array, ...Float32Array[]];
-        opened.context.reducer.check();
-        if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
-        addTo(totals, opened.planned.metrics, statistics);
-        if (indices !== undefined && rowOutputs.length > 0) {
+        const outputsOfSamples: Float32Array[][] = [];
+        for (const { inputs, members } of this.#passesOf(feeds, samples)) {
+          if (!this.joinBatch(isStopped)) return undefined;
+          const [statistics, ...rowOutputs] = forwardPass(opened, inputs) as [Float32Array, ...Float32Array[]];
+          opened.context.reducer.check();
+          if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
+          addTo(totals, opened.planned.metrics, statistics);
+          if (rowOutputs.length > 0)
+            for (const at of members) outputsOfSamples[at] = rowOutputs.map((all) => shareOf(all, at, size));
+        }
+        if (indices !== undefined && outputsOfSamples.length > 0) {
           // The data thread works on a batch's results during the next pass.
           await reporting;
-          reporting = training.data.rowResults?.(bySample(indices, rowOutputs)).then(onRows);
+          const results = outputsOfSamples.map((outputs, at) => ({ index: indices[at]!, outputs }));
+          reporting = training.data.rowResults?.(results).then(onRows);
           reporting?.catch(() => {});
         }
         count += samples;
@@ -109,6 +117,23 @@ export class Evaluator {
       await pass.chunks.return?.();
     }
     return (await this.serveAllGathers(isStopped)) ? [...totals.values()] : undefined;
+  }
+
+  /** The passes of a batch. `members` are the positions of the samples that a pass evaluates. */
+  #passesOf(feeds: readonly HostData[], samples: number): { inputs: readonly HostData[]; members: number[] }[] {
+    const { training, evaluation } = this.#options;
+    const all = [...Array(samples).keys()];
+    if (training.rowPacking === undefined) return [{ inputs: feeds, members: all }];
+    const whole = feeds.map((feed) => {
+      const length = (feed.length / samples) * evaluation.batchSize;
+      const padded = feed instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
+      padded.set(feed);
+      return padded;
+    });
+    return packedPassesOf(evaluation.graph, whole, samples).map((layout) => {
+      const [sampleMask] = layout;
+      return { inputs: [...whole, ...layout], members: all.filter((at) => sampleMask[at] === 1) };
+    });
   }
 
   /**
@@ -222,15 +247,10 @@ export function forwardPass({ planned: { schedule, graph }, context }: Opened, f
   return graph.outputs.map((value) => read[readOrder.indexOf(value)]!.data);
 }
 
-/** Cuts the outputs of a pass into those of its samples. `indices` names the samples in the order of the pass. */
-function bySample(indices: ArrayLike<number>, outputs: readonly Float32Array[]): SampleOutputs[] {
-  return Array.from(indices, (index, at) => {
-    const shareOf = (all: Float32Array) => {
-      const size = all.length / indices.length;
-      return all.slice(at * size, (at + 1) * size);
-    };
-    return { index, outputs: outputs.map(shareOf) };
-  });
+/** The part of an output that belongs to the sample at position `at`, of `samples`. */
+function shareOf(output: Float32Array, at: number, samples: number): Float32Array {
+  const size = output.length / samples;
+  return output.slice(at * size, (at + 1) * size);
 }
 
 const advice = 'check validation.data for NaN, and custom metrics for a division by 0';

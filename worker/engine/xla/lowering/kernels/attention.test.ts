@@ -121,6 +121,7 @@ function formula(
     const offsets = range(keys)
       .filter((key) => (!causal || key <= query) && (!masked || isAttended(sample, key, keys)))
       .filter((key) => !packed || key >= query - positionOf(sample, query, queries))
+      .filter((key) => !packed || key - positionOf(sample, key, keys) <= query)
       .filter((key) => key > query - window)
       .map((key) => ((sample * keys + key) * keyHeads + Math.floor(head / (heads / keyHeads))) * headSize);
     const scores = offsets.map((at) => total(range(headSize).map((d) => q![row * headSize + d]! * k![at + d]!)));
@@ -246,6 +247,7 @@ describe('plain attention @native', () => {
     { queries: 3, keys: 5, keyHeads: 1, headSize: 2, masked: true },
     { queries: 5, keys: 4, keyHeads: 2, headSize: 2, causal: true, masked: true },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, packed: true },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, packed: true },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3 },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3, packed: true },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 2, masked: true },
@@ -262,6 +264,31 @@ describe('plain attention @native', () => {
       }
     }).timeout(120_000);
   }
+
+  // The rows have from 13 to 200 tokens, so they share tiles and span several. The last tile is not full.
+  it('visits the tiles of packed rows, and gives what the formula gives along a random direction', () => {
+    const problem = { queries: 200, keys: 200, keyHeads: 2, headSize: 2, packed: true };
+    const [q, k, v, dy] = operandsOf(problem).map((values) => [...values]);
+    const operands = [q!, k!, v!];
+    const [y, ...gradients] = run(client, problem, 'float32').outputs.map(({ data }) => data);
+    const expected = formula(problem, operands);
+    assertClose(y!, expected, 1e-5, 'y');
+    const random = generator(5);
+    const step = 1e-7;
+    for (const [which, values] of operands.entries()) {
+      const direction = values.map(() => random() - 0.5);
+      const moved = formula(
+        problem,
+        operands.with(
+          which,
+          values.map((value, at) => value + step * direction[at]!),
+        ),
+      );
+      const slope = total(dy!.map((each, at) => each * (moved[at]! - expected[at]!))) / step;
+      const actual = total(direction.map((each, at) => each * gradients[which]![at]!));
+      assert.ok(Math.abs(actual - slope) < 1e-4, `${names[which + 1]} gives ${actual}, and not ${slope}`);
+    }
+  }).timeout(120_000);
 });
 
 describe('cuDNN attention @gpu', () => {
@@ -278,6 +305,7 @@ describe('cuDNN attention @gpu', () => {
     { queries: 197, keys: 197, keyHeads: 1, headSize: 80, masked: true },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, masked: true },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, packed: true },
+    { queries: 512, keys: 512, keyHeads: 4, headSize: 64, packed: true },
     { queries: 512, keys: 512, keyHeads: 1, headSize: 256, causal: true, window: 5 },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, window: 100, packed: true },
     { queries: 512, keys: 512, keyHeads: 4, headSize: 64, causal: true, packed: true, maxDocuments: 16 },

@@ -22,6 +22,7 @@ import {
   transpose,
 } from '../stablehlo/ops.ts';
 import { f32 } from '../stablehlo/types.ts';
+import { type TileOperands, tiledAttention, tiledAttentionGrad, tileTokens } from './attention-tiles.ts';
 import {
   type AttentionOperands,
   type BackwardOperands,
@@ -44,10 +45,17 @@ function distances({ builder }: Tensor, shape: readonly number[]): Tensor {
   return sub(builder.iota(shape, shape.length - 2), builder.iota(shape, shape.length - 1));
 }
 
-/** Builds an attention bias [B, T, T] that hides earlier documents in a packed sequence. `positions` is [B, T]. */
-function documentBias(positions: Tensor): Tensor {
+/**
+ * Builds an attention bias [B, T, T] that hides the other documents in a packed sequence, or only the earlier ones if a
+ * causal mask hides the rest. `positions` is [B, T].
+ */
+function documentBias(positions: Tensor, causal: boolean): Tensor {
   const shape = [...positions.shape, sizeOf(positions, 1)];
-  const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
+  const distance = distances(positions, shape);
+  const ofQueries = broadcast(positions, shape, [0, 1]);
+  const isVisible = causal
+    ? compare(distance, '<=', ofQueries)
+    : compare(distance, '==', sub(ofQueries, broadcast(positions, shape, [0, 2])));
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
@@ -97,7 +105,7 @@ function applyMask(inputs: AttentionInputs, attrs: AttentionAttrs, choice: Atten
     if (firstQuery) return { operands: withBiasOfBlock(unmasked, positions, firstQuery), zeroEmptyQueries };
     if (choice.kernel === 'cudnn' && choice.masking === 'offsets')
       return { operands: { ...unmasked, documents: new PackedDocuments(positions, maxDocuments!) }, zeroEmptyQueries };
-    return { operands: withBias(unmasked, documentBias(positions)), zeroEmptyQueries };
+    return { operands: withBias(unmasked, documentBias(positions, causal)), zeroEmptyQueries };
   }
   const hasKeys = hasVisibleKeys(unmasked, mask);
   const keyBias = select(mask, 0, q.builder.constant(maskedScore, 'f32'));
@@ -174,8 +182,30 @@ function sinksGrad(sinks: Tensor, { y, dy, logSumExp }: BackwardOperands): Tenso
   return mul(sum(mul(probabilities, delta), [0, 2]), -1);
 }
 
+/** Whether a CPU skips the pairs of tokens that belong to different rows of an encoder's samples. */
+function runsInTiles(
+  inputs: AttentionInputs,
+  { causal }: AttentionAttrs,
+  context: Context,
+): inputs is AttentionInputs & Inputs<'positions'> {
+  return (
+    context.platform !== 'cuda' &&
+    !causal &&
+    inputs.positions !== undefined &&
+    inputs.sinks === undefined &&
+    sizeOf(inputs.q, 1) > 2 * tileTokens
+  );
+}
+
+function ofTile({ isVisible, ...tile }: TileOperands, { scale }: AttentionAttrs): AttentionOperands {
+  const bias = select(isVisible, 0, isVisible.builder.constant(maskedScore, 'f32'));
+  return { ...tile, bias, scale, causal: false, window: undefined };
+}
+
 /** Scaled dot-product attention (Vaswani et al., 2017). `mask` is [B, S] and true for the keys to attend to. */
 function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Context): Tensor[] {
+  if (runsInTiles(inputs, attrs, context))
+    return tiledAttention(inputs, (tile) => plainAttention(ofTile(tile, attrs), context.precision));
   const choice = choose(inputs, attrs, context);
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, choice);
   const ofKeys = choice.kernel === 'cudnn' ? cudnnAttention(operands) : plainAttention(operands, context.precision);
@@ -184,6 +214,10 @@ function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Cont
 }
 
 function attentionGrad(inputs: AttentionInputs & BackwardOperands, attrs: AttentionAttrs, context: Context): Tensor[] {
+  if (runsInTiles(inputs, attrs, context))
+    return tiledAttentionGrad(inputs, inputs, (tile, backward) =>
+      plainAttentionGrad(ofTile(tile, attrs), backward, context.precision),
+    );
   const choice = choose(inputs, attrs, context);
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, choice);
   const backward = { ...inputs, dy: zeroEmptyQueries(inputs.dy) };

@@ -1,0 +1,32 @@
+import type { Tensor } from '../engine/tf.ts';
+import { type PackedRows, tokensAt, withPackedRows } from '../layers/packed-rows.ts';
+import type { PackingFeed } from './graph.ts';
+import type { Recording } from './recording.ts';
+
+/**
+ * The inputs with which a pass picks some rows of its micro-batch, and packs them into fewer samples. The model, and so
+ * its checkpoints and exports, is the same as without packing. See step/packed-passes.ts.
+ */
+export class PackingFeeds {
+  readonly list: PackingFeed[] = [];
+  /** For each token of the samples, its index among the tokens of the micro-batch. */
+  readonly #sources: Tensor;
+  readonly #rows: PackedRows;
+
+  /** @param input an input of the model, of the shape `[rows, length]` */
+  constructor(recording: Recording, samples: number, input: Tensor) {
+    const [rows, length] = input.shape as [number, number];
+    const feed = (name: string, shape: number[]) => {
+      const tensor = recording.feed(shape, 'int32');
+      this.list.push({ part: 'packing', name, value: recording.valueOf(tensor) });
+      return tensor;
+    };
+    this.#sources = feed('sources', [samples, length]);
+    this.#rows = { positions: feed('positions', [samples, length]), firstTokens: feed('firstTokens', [rows]) };
+  }
+
+  /** Calls the model on the packed inputs. Its output has a row for each row of the micro-batch. */
+  apply<T>(inputs: readonly Tensor[], model: (packed: Tensor[]) => T): T {
+    return withPackedRows(this.#rows, () => model(inputs.map((input) => tokensAt(input, this.#sources))));
+  }
+}
