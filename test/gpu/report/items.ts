@@ -93,6 +93,8 @@ const passedTests: readonly Item[] = [
 
 const fp8Tests = tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420);
 
+const packedRowsTests = tests('packed-rows', /^packed rows of an encoder/, 240);
+
 const longSequenceTests = tests('long-sequences', /^the techniques for long sequences/, 480, { minMemoryGiB: 70 });
 
 /** Times one step of a sequence that needs all three techniques, within the default budget of a smaller GPU. */
@@ -108,8 +110,8 @@ const longSequence = (name: string, budget: string, minMemoryGiB: number, timeou
     },
   );
 
-const claimed = [longSequenceTests, fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
-  'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
+const claimed = [packedRowsTests, longSequenceTests, fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(
+  ({ work }) => ('titles' in work ? [`(?!.*(${work.titles.source}))`] : []),
 );
 
 /** In order of value. */
@@ -117,6 +119,14 @@ export const items: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
   bench('device-memory', 'device-memory', 39, '', { imports: [] }),
   // These items have failed in a report of this version, or their checks have changed.
+  packedRowsTests,
+  bench(
+    'classifier',
+    'heads --jobs random-roberta-64 --device gpu --precision bfloat16',
+    20,
+    'heads --jobs random-tiny',
+    peft,
+  ),
   longSequenceTests,
   longSequence('llama-8b-80k', '20275Mi', 22, 900),
   fp8Tests,

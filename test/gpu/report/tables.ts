@@ -3,6 +3,7 @@ import { formatBytes, formatInteger } from '../../../worker/format.ts';
 import type { Result as Chat } from '../../bench/chat/main.ts';
 import type { Result as FineTuning } from '../../bench/fine-tuning/main.ts';
 import type { Result as Fsdp } from '../../bench/fsdp/measure.ts';
+import type { Result as Heads } from '../../bench/heads/main.ts';
 import type { Result as Nodes } from '../../bench/nodes/measure.ts';
 import type { SuiteResult } from '../../bench/pytorch/suite-table.ts';
 import { hardwareOf, isEvidence, type Report, resultsDirectory } from './report.ts';
@@ -271,6 +272,18 @@ const tables: Readonly<Record<string, Table>> = {
       const { ours, theirs, speedup } = fineTuningSides(figures);
       return [[item, tokensPerSecond(ours), tokensPerSecond(theirs), speedup]];
     },
+  },
+  classifier: {
+    items: ['classifier'],
+    header: ['rows per second', 'Hayate', '`Trainer`', 'speedup', 'with `group_by_length`', 'speedup'],
+    rows: (figures: Heads[]) =>
+      figures.flatMap(({ rowsPerStep, hayate, trainer, grouped }) =>
+        (['training', 'validation'] as const).map((phase) => {
+          const [ours, ...peers] = [hayate, trainer, grouped!].map((side) => Math.round(1 / side[`${phase}Seconds`]));
+          const compared = peers.flatMap((theirs) => [formatInteger(theirs), ratio(ours, theirs, 'higher')]);
+          return [`${phase}, ${rowsPerStep} rows at a time`, formatInteger(ours!), ...compared];
+        }),
+      ),
   },
   'long-sequences': {
     items: ['llama-8b-80k', 'llama-8b-384k'],
