@@ -173,7 +173,7 @@ export function lowerModule(
   const options =
     platform === 'cuda'
       ? gpuOptions(settings.deterministic || isReplicated, loopIterations)
-      : cpuOptionsOf(computation, loopIterations);
+      : cpuOptionsOf(computation);
   const key = createHash('sha256')
     .update(JSON.stringify([fingerprint, options]))
     .update(text)
@@ -198,12 +198,11 @@ const portableCpuOptions: XlaOptions = {
   xla_cpu_experimental_ynn_fusion_type: '',
 };
 
-function cpuOptionsOf(computation: Computation, loopIterations: number): XlaOptions {
+function cpuOptionsOf(computation: Computation): XlaOptions {
   if (computation.isReplicated) return portableCpuOptions;
   const calls = withBodies(computation).flatMap((each) => each.calls);
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
-  const hasLossChunks = calls.some(({ kernel }) => kernel === 'Barrier');
-  const hasChunks = hasLossChunks || calls.some(({ kernel }) => kernel === chunkedKernel);
+  const hasChunks = calls.some(({ kernel }) => kernel === 'Barrier' || kernel === chunkedKernel);
   return {
     ...cpuOptions,
     // Disable XLA's fusion emitters for MoE layers. These layers use row gathers, which run three times slower with the
@@ -212,9 +211,9 @@ function cpuOptionsOf(computation: Computation, loopIterations: number): XlaOpti
     // Schedule chunks for low memory. XLA's default scheduler for CPUs interleaves the chunks of a loss despite their
     // barriers, so the chunks would save nothing.
     ...(hasChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
-    // Keep the barriers, which this pass deletes before fusion. Without them, the code of a loop that stays unrolled
-    // grows with the square of its length, and the logits of all chunks of a loss are in memory at once.
-    ...((loopIterations > 0 || hasLossChunks) && { xla_disable_hlo_passes: 'cse_barrier_expander' }),
+    // Keep the barriers, which this pass deletes before fusion. Without them, the work of a residual stream or of an
+    // unrolled loop grows with the square of its length, and the logits of all chunks of a loss are in memory at once.
+    xla_disable_hlo_passes: 'cse_barrier_expander',
   };
 }
 

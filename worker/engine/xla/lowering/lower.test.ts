@@ -34,12 +34,32 @@ function recurrence(steps: number): Computation {
   return { values, parameters: [0, 1], calls, results: [2 * steps + 1], updates: [] };
 }
 
+type ResidualCase = Partial<{ rows: number; addendRows: number; readers: number; platform: Target['platform'] }>;
+
 describe('lowerComputation', () => {
   it('fences the state of each iteration of a loop, but not two uses of a weight', () => {
     const fences = (steps: number) =>
       lowerComputation(recurrence(steps), target).text.split('optimization_barrier').length - 1;
     assert.equal(fences(2), 0);
     assert.equal(fences(20) - fences(10), 10);
+  });
+
+  it('materializes a large sum that two calls read, but only on a CPU', () => {
+    const barriers = ({ rows = 256, addendRows = rows, readers = 2, platform = target.platform }: ResidualCase) => {
+      const shapes = [[rows, 64], [addendRows, 64], [rows, 64], ...Array.from({ length: 3 }, () => [rows * 64])];
+      const calls = [
+        { kernel: 'Add', inputs: { a: 0, b: 1 }, attrs: {}, outputs: [2] },
+        { kernel: 'Reshape', inputs: { x: 2 }, attrs: { shape: [-1] }, outputs: [3] },
+        { kernel: 'Multiply', inputs: { a: 3, b: 3 }, attrs: {}, outputs: [4] },
+        { kernel: 'Neg', inputs: { x: 3 }, attrs: {}, outputs: [5] },
+      ].slice(0, 2 + readers);
+      const values = shapes.map((shape) => ({ shape, type: 'f32' as const }));
+      const computation = { values, parameters: [0, 1], calls, results: [4, 5].slice(0, readers), updates: [] };
+      return lowerComputation(computation, { ...target, platform }).text.split('optimization_barrier').length - 1;
+    };
+    assert.equal(barriers({}), 1);
+    for (const other of [{ readers: 1 }, { rows: 2 }, { addendRows: 1 }, { platform: 'cuda' }] as const)
+      assert.equal(barriers(other), 0, JSON.stringify(other));
   });
 
   it('keeps the terms of a matrix-vector product in float32, which XLA would round to bfloat16 on a GPU', () => {

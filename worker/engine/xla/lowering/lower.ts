@@ -8,8 +8,9 @@ import { type ChunkedInputs, lowerChunked } from './loops/chunked.ts';
 import { LoopFences } from './loops/fences.ts';
 import { type LoopAttrs, type LoopInputs, loopKernel, lowerLoop } from './loops/loop.ts';
 import { rollLoops } from './loops/roll.ts';
+import { sharedSums } from './shared-sums.ts';
 import { Builder, declaration, type Tensor, typeText } from './stablehlo/builder.ts';
-import { reshape } from './stablehlo/ops.ts';
+import { materialize, reshape } from './stablehlo/ops.ts';
 import { convert, f32 } from './stablehlo/types.ts';
 
 export type { Target };
@@ -75,10 +76,14 @@ function lowerCalls(
     const inputs = mapInputs(call, tensorOf) as unknown as LoopInputs;
     return lowerLoop(inputs, attrs, context.builder, (...body) => lowerBody(attrs.body, ...body));
   };
+  const materialized = context.platform === 'cpu' ? sharedSums(computation) : new Set();
   for (const call of computation.calls) {
     fences.enter(call);
     const outputs = lower(call);
-    call.outputs.forEach((id, at) => tensors.set(id, coerce(outputs[at] as Tensor, typeOf(id))));
+    call.outputs.forEach((id, at) => {
+      const output = coerce(outputs[at] as Tensor, typeOf(id));
+      tensors.set(id, materialized.has(id) ? materialize(output) : output);
+    });
   }
   const returned = [
     ...computation.results.map(tensorOf),

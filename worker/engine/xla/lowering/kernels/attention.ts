@@ -127,9 +127,17 @@ function groupHeads(x: Tensor, k: Tensor): Tensor {
   return reshape(x, x.shape.toSpliced(2, 1, sizeOf(k, 2), sizeOf(x, 2) / sizeOf(k, 2)));
 }
 
+/**
+ * Like {@link groupHeads}, but returns [B, Hkv, G, T, D]. A matmul with this operand has its axes in the order of the
+ * scores, so XLA need not transpose those, which are much larger.
+ */
+function headsFirst(x: Tensor, k: Tensor): Tensor {
+  return transpose(groupHeads(x, k), [0, 2, 3, 1, 4]);
+}
+
 /** Returns the masked attention scores in float32, with the shape [B, Hkv, G, T, S] for T queries and S keys. */
 function scoresOf({ q, k, bias, causal, window, scale }: AttentionOperands, precision: Precision): Tensor {
-  const scaled = mul(einsum('bthgd,bshd->bhgts', groupHeads(q, k), k, precision, 'f32'), scale);
+  const scaled = mul(einsum('bhgtd,bshd->bhgts', headsFirst(q, k), k, precision, 'f32'), scale);
   const { shape } = scaled;
   const scores = bias === undefined ? scaled : add(scaled, broadcast(bias, shape, [0, 3, 4]));
   if (!causal) return scores;
@@ -149,16 +157,16 @@ function plainAttention(operands: AttentionOperands, precision: Precision): Tens
 /** The backward pass without cuDNN. Recomputes the probabilities from logSumExp, as in FlashAttention-2 (Dao, 2023). */
 function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOperands, precision: Precision): Tensor[] {
   const { q, k, v, scale } = operands;
-  const dy = groupHeads(backward.dy, k);
+  const dy = headsFirst(backward.dy, k);
   const scores = scoresOf(operands, precision);
   const probabilities = exp(sub(scores, perRow(reshape(backward.logSumExp, scores.shape.slice(0, -1)), scores)));
-  const dProbabilities = einsum('bthgd,bshd->bhgts', dy, v, precision, 'f32');
-  const delta = transpose(sum(mul(f32(dy), groupHeads(backward.y, k)), [4]), [0, 2, 3, 1]);
+  const dProbabilities = einsum('bhgtd,bshd->bhgts', dy, v, precision, 'f32');
+  const delta = transpose(sum(groupHeads(mul(f32(backward.dy), backward.y), k), [4]), [0, 2, 3, 1]);
   const dScores = mul(mul(probabilities, sub(dProbabilities, perRow(delta, scores))), scale);
   return [
     reshape(einsum('bhgts,bshd->bthgd', dScores, k, precision), q.shape),
-    einsum('bhgts,bthgd->bshd', dScores, groupHeads(q, k), precision),
-    einsum('bhgts,bthgd->bshd', probabilities, dy, precision),
+    einsum('bhgtd,bhgts->bshd', headsFirst(q, k), dScores, precision),
+    einsum('bhgtd,bhgts->bshd', dy, probabilities, precision),
   ];
 }
 

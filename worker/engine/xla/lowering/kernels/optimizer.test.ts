@@ -77,6 +77,13 @@ describe('lowered optimizers @native', () => {
     }
   });
 
+  it('SquaredNorm counts each element of large tensors once, whether or not their size is even', () => {
+    const lists = [2 ** 17, 2 ** 17 + 1].map((length) => Array.from({ length }, (_, at) => (at % 7) - 2));
+    const tensors = lists.map((values) => vector(values));
+    const [outputs] = runCases(client, [{ kernel: 'SquaredNorm', inputs: { tensors } }], 'float32');
+    assert.deepEqual([...outputs![0]!.data], [lists.flat().reduce((sum, value) => sum + value ** 2, 0)]);
+  });
+
   it('SquaredNorm accumulates bf16 gradients in float32', () => {
     const [outputs] = runCases(
       client,

@@ -1,3 +1,4 @@
+import { elementsOf } from '../../../tensor.ts';
 import type { OptimizerStep } from '../../../updates.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
@@ -7,6 +8,7 @@ import {
   compare,
   div,
   finite,
+  materialize,
   max,
   mul,
   reshape,
@@ -19,7 +21,7 @@ import {
   unstack,
 } from '../stablehlo/ops.ts';
 import { f32 } from '../stablehlo/types.ts';
-import type { Inputs, Lowerings } from './lowering.ts';
+import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 type UpdateStep = Exclude<OptimizerStep, { kind: 'gradientNorm' }>;
 type StepOf<Kind> = Extract<UpdateStep, { kind: Kind }>;
@@ -35,7 +37,19 @@ interface State {
 /** The amount to subtract from the variable, followed by the new optimizer state tensors (slots). */
 type Update = [Tensor, ...Tensor[]];
 
-const squaredNormOf = (x: Tensor) => sum(square(f32(x)));
+const foldedParts = 16;
+const minFoldedElements = 2 ** 16;
+
+/**
+ * XLA on CPUs would store all squares, and add them without vector instructions. So the parts of a large tensor are
+ * first added elementwise, which is one vectorized pass.
+ */
+function squaredNormOf(x: Tensor, { platform }: Context): Tensor {
+  const elements = elementsOf(x.shape);
+  const squares = square(f32(x));
+  if (platform !== 'cpu' || elements < minFoldedElements || elements % foldedParts !== 0) return sum(squares);
+  return sum(materialize(sum(reshape(squares, [foldedParts, elements / foldedParts]), [0])));
+}
 
 function movingAverage(average: Tensor, current: Tensor, decay: number): Tensor {
   return add(mul(average, decay), mul(current, 1 - decay));
@@ -108,5 +122,6 @@ function applyOptimizer(
 
 export const optimizers: Lowerings = {
   ApplyOptimizer: applyOptimizer,
-  SquaredNorm: ({ tensors }: { tensors: Tensor[] }) => tensors.map(squaredNormOf).reduce(add),
+  SquaredNorm: ({ tensors }: { tensors: Tensor[] }, _, context) =>
+    tensors.map((x) => squaredNormOf(x, context)).reduce(add),
 };

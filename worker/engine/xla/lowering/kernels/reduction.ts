@@ -1,8 +1,11 @@
 import { util } from '@tensorflow/tfjs-core';
+import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
   and,
   compare,
+  einsum,
+  materialize,
   mean,
   or,
   type Padding,
@@ -16,18 +19,38 @@ import {
   select,
   sum,
 } from '../stablehlo/ops.ts';
-import { widen } from '../stablehlo/types.ts';
-import { axisOf, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
+import { isFloat, widen } from '../stablehlo/types.ts';
+import { axisOf, type Context, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
 
 /** The attributes of a reduction kernel. The Max kernel has `reductionIndices` instead of `axis`. */
 type ReductionAttrs = { axis?: number | number[]; reductionIndices?: number | number[]; keepDims?: boolean };
 
-function reduction(formula: (x: Tensor, axes: number[]) => Tensor): Lowering {
-  return ({ x }: Inputs<'x'>, { axis, reductionIndices, keepDims }: ReductionAttrs) => {
+function reduction(formula: (x: Tensor, axes: number[], context: Context) => Tensor): Lowering {
+  return ({ x }: Inputs<'x'>, { axis, reductionIndices, keepDims }: ReductionAttrs, context) => {
     const axes = util.parseAxisParam(axis ?? reductionIndices ?? range(x.shape.length), [...x.shape]);
     const kept = x.shape.map((size, at) => (axes.includes(at) ? 1 : size));
-    return keepDims ? reshape(formula(x, axes), kept) : formula(x, axes);
+    const reduced = formula(x, axes, context);
+    return keepDims ? reshape(reduced, kept) : reduced;
   };
+}
+
+/** A matmul adds its terms one after another, so with more rows it would be less accurate than XLA's tree of sums. */
+const maxMultipliedRows = 2 ** 14;
+const minMultipliedElements = 2 ** 14;
+
+/**
+ * On a CPU, a sum over the leading axes, such as a bias's gradient, is a product with a vector of ones. XLA's own
+ * reduction would walk down one column after another, without vector instructions.
+ */
+function sumKernel(x: Tensor, axes: number[], { platform, builder }: Context): Tensor {
+  const kept = x.shape.slice(axes.length);
+  const [rows, columns] = [elementsOf(x.shape.slice(0, axes.length)), elementsOf(kept)];
+  const isOfColumns = axes.every((axis) => axis < axes.length) && rows > 1 && columns > 1;
+  const hasSuitableSize = rows <= maxMultipliedRows && rows * columns >= minMultipliedElements;
+  if (platform !== 'cpu' || !isFloat(x) || !isOfColumns || !hasSuitableSize) return sum(x, axes);
+  const ones = builder.constant(1, 'f32', [rows]);
+  // If XLA fused the producers of `x` into the product, that would not be vectorized either.
+  return reshape(einsum('r,rc->c', ones, materialize(reshape(x, [rows, columns])), 'float32'), kept);
 }
 
 /** Lowers ArgMin or ArgMax. If several elements tie, the lowest index wins. */
@@ -67,6 +90,6 @@ export const reductions: Lowerings = {
   Mean: reduction(mean),
   Min: reduction((x, axes) => reduce('min', widen(x), axes)),
   Prod: reduction((x, axes) => reduce('product', widen(x), axes)),
-  Sum: reduction(sum),
+  Sum: reduction(sumKernel),
   TopK: topK,
 };

@@ -97,6 +97,8 @@ export const additionalCases: readonly KernelCase[] = [
   ...['Abs', 'Neg', 'Relu', 'Sign', 'Square', 'OnesLike', 'ZerosLike', 'Sum', 'Max', 'Min', 'Mean'].map((kernel) =>
     of(kernel, { x: integers(-3, 0, 5) }),
   ),
+  // On a CPU, large sums over the leading axes are matmuls.
+  ...[[0], [1, 0], [1], [0, 2]].map((axis) => of('Sum', { x: t(6, 50, 70) }, { axis, keepDims: axis.length === 2 })),
   ...['ArgMax', 'ArgMin'].map((kernel) => of(kernel, { x: ints(2, 9, 4) }, { axis: 0 })),
   ...['Cumsum', 'Cumprod'].map((kernel) => of(kernel, { x: t(5, 3) }, { axis: 0, exclusive: true, reverse: true })),
   ...['left', 'right'].map((side) =>
