@@ -59,7 +59,7 @@ const trainingFields = z.object({
     .min(0)
     .optional()
     .describe(
-      'Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.',
+      'Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves no model.',
     ),
   epochs: z
     .number()

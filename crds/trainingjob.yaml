@@ -408,7 +408,7 @@ spec:
                       format: int32
                     steps:
                       type: integer
-                      description: Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.
+                      description: Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves no model.
                       minimum: 0
                       maximum: 2147483647
                       format: int32

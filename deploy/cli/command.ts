@@ -264,6 +264,22 @@ function defineCommands(program: Command) {
       .addOption(new Option('--step <n>', 'export the checkpoint of this step').argParser(integer(0)).conflicts('best'))
       .addOption(context)
       .addOption(namespace),
+    results: command(
+      'results',
+      'tickets',
+      "Fetch a job's private report and the results of its rows",
+      'Copies report.html and rows.jsonl of a finished job or evaluation to the directory NAME-results, and replaces ' +
+        'earlier copies. These files quote the validation data, so no export has them. A job that stores them in S3 ' +
+        "needs the bucket's credentials on this machine.",
+    )
+      .argument(
+        '<source>',
+        'a job name. It stands for its latest local run, or else for the job on the cluster; with --context or ' +
+          '--namespace, only for the job on the cluster',
+      )
+      .option('--output <dir>', 'parent of the directory', string, '.')
+      .addOption(context)
+      .addOption(namespace),
     explain: command(
       'explain',
       'mnist --trace step.json',

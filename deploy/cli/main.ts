@@ -64,6 +64,8 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
     }
     case 'export':
       return (await import('./export/export.ts')).exportModels(command, terminal, signal, process.env);
+    case 'results':
+      return (await import('./export/results.ts')).fetchResults(command, terminal, signal, process.env);
     case 'explain':
       return (await import('./explain/explain.ts')).explain(command, terminal, signal, process.env);
     case 'install':
@@ -190,7 +192,7 @@ if (typeof command === 'number') {
 } else {
   const interrupt = abortOnSignalOrLauncherExit(() => process.exit(interruptedStatus));
   // The result of an export is its files, so an export goes on if nobody reads its output.
-  if (command.kind !== 'export') process.stdout.on('error', () => interrupt.abort());
+  if (!['export', 'results'].includes(command.kind)) process.stdout.on('error', () => interrupt.abort());
   try {
     process.exitCode = await execute(command, terminal, interrupt.signal);
   } catch (error) {

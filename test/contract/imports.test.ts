@@ -190,6 +190,7 @@ describe('import rules', () => {
       'worker/inspect/model.ts',
       'worker/inspect/prediction.ts',
       'worker/inspect/recording.ts',
+      'worker/inspect/results.ts',
       'worker/install/prepare.ts',
       'worker/program/program-files.ts',
     ]);

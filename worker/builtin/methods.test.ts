@@ -91,6 +91,26 @@ describe('fine-tuning methods', function () {
       assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; read from "a.jsonl"; 2 samples of ${expected}`), message);
     });
 
+  for (const [name, row] of [
+    ['dpo', (text: string) => ({ prompt: 'a', chosen: text, rejected: 'b' })],
+    ['causal-lm', (text: string) => ({ text })],
+  ] as const)
+    for (const engine of ['wasm', 'xla'] as const)
+      it(`${name} gives each row the same loss if the loss is chunked, on ${engine} ${engine === 'xla' ? '@long' : ''}`, async () => {
+        const { start } = await open(name, 'llama3', ['cde', 'fghijkl', 'mnopq'].map<object>(row), { prompts: [] });
+        const lossesWith = async (lossChunks: number) => {
+          const { training, state } = await start(engine, {}, { lossChunks });
+          const result = await trainSingleRank(training, { state, steps: 1 });
+          assert.equal(training.validation!.evaluation.lossChunks, lossChunks);
+          const last = postedOf(result, 'rowResults').filter(({ step }) => step === 1);
+          const lines = String(Buffer.concat(last.map((each) => each.lines))).trimEnd();
+          return lines.split('\n').map((line) => JSON.parse(line).outcome.loss);
+        };
+        const whole = await lossesWith(1);
+        assert.equal(new Set(whole).size, 3);
+        assertClose(await lossesWith(3), whole);
+      });
+
   describe('dpo', () => {
     const { rows: pairs } = reference.dpo['texts']!;
 

@@ -65,12 +65,14 @@ export function supportsCache({ model, members }: LayerTree): boolean {
 }
 
 /**
- * Changes a model's Reshape layers to accept `chunkLength` tokens at a time. The model must first be built for the full
- * sequence length, because the rotary frequencies of LongRoPE depend on that length.
+ * Changes a model's Reshape and Embedding layers to accept `chunkLength` tokens at a time. The model must first be
+ * built for the full sequence length, because the rotary frequencies of LongRoPE depend on that length.
  */
 export function resizeToChunks({ members }: LayerTree, chunkLength: number): void {
   for (const { layer } of members.filter((each) => each.layer.getClassName() === 'Reshape'))
     Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });
+  for (const { layer } of members.filter((each) => each.layer.getClassName() === 'Embedding'))
+    Object.assign(layer, { inputLength: undefined });
 }
 
 /** Records how layers use the decoding cache during tracing. Reads become graph inputs, and updates become outputs. */

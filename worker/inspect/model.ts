@@ -1,6 +1,7 @@
 import { basename, dirname } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
+import type { FinalReport } from '@hayate/crds/worker-report.ts';
 import { resultOf } from '../checkpoint/earlier-model.ts';
 import { jobFileName } from '../checkpoint/job-directory.ts';
 import { jobFile, savedMsOf } from '../checkpoint/jobs.ts';
@@ -42,7 +43,7 @@ export async function isStored(file: string): Promise<boolean> {
 }
 
 /** Access to files on another machine. Each call has a high latency. */
-interface RemoteFiles {
+export interface RemoteFiles {
   /** Undefined if the file is absent. */
   sizeOf: (file: string) => Promise<number | undefined>;
   read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
@@ -130,8 +131,9 @@ export function jobsAt(location: string): Promise<StoredJob[]> {
   return locateJobs(location, defaultStorage);
 }
 
-/** The URL of a job's training report. It prefers the page with the sample completions, if the job has one. */
-export function reportUrl(modelDirectory: string, privatePage?: string): string {
-  const page = privatePage ?? joinLocation(modelDirectory, pageName);
+/** The URL of a job's report. It prefers the private page, if the job has one. */
+export function reportUrl({ model, privatePage }: Partial<FinalReport>): string | undefined {
+  const page = privatePage ?? (model && joinLocation(model, pageName));
+  if (page === undefined) return undefined;
   return isS3(page) ? page : pathToFileURL(page).href;
 }

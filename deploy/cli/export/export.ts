@@ -1,16 +1,8 @@
 import { existsSync } from 'node:fs';
 import { basename, resolve } from 'node:path';
 import { isS3Url, isUnsupportedUrl } from '@hayate/crds/checkpoint.ts';
-import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
-import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-report.ts';
-import { isLocalCluster } from '@hayate/local/api/kubeconfig.ts';
-import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock } from '@hayate/operator/kube/clock.ts';
-import { ApiError } from '@hayate/operator/kube/errors.ts';
-import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
-import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { formatCount } from '@hayate/worker/format.ts';
 import {
   describeExport,
@@ -28,8 +20,7 @@ import { CommandError } from '../command-error.ts';
 import { displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { transferText } from '../progress/view.ts';
-import { accessOf } from '../submit/access.ts';
-import { accessProblem, clusterProblem } from '../submit/problems.ts';
+import { clusterJob } from './cluster-job.ts';
 import {
   type CheckpointSelector,
   type FoundCheckpoint,
@@ -38,9 +29,8 @@ import {
   requireFinalStep,
   selectCheckpoints,
 } from './find.ts';
-import { findOnVolume, openVolume, type Run, requiredStepOf } from './from-cluster.ts';
+import { findOnVolume, requiredStepOf } from './from-cluster.ts';
 import { type Lookup, localRunOf } from './local-run.ts';
-import { withoutReaderAdvice } from './reader-pod.ts';
 
 /** What to export from: a local run, a checkpoint directory, a checkpoint file, or the name of a job. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -211,7 +201,13 @@ async function* checkpointsOf(request: Source, step: CheckpointSelector, lookup:
   const isOnCluster = context !== undefined || namespace !== undefined;
   const localRun = isNamed && !isOnCluster ? await localRunOf(source, lookup) : undefined;
   if (isNamed && localRun === undefined) {
-    for await (const found of fromCluster(request, step, lookup)) yield { job: source, ...found };
+    for await (const stored of clusterJob(request, step, lookup)) {
+      const finding =
+        'run' in stored
+          ? findOnVolume(stored.run, stored.job, step)
+          : unlessAborted(inStorage(source, [stored.url], step, requiredStepOf(stored.job, step)), signal);
+      yield { job: source, ...(await finding) };
+    }
     return;
   }
   const found = isS3Url(source)
@@ -243,84 +239,6 @@ async function inStorage(
   const files = selectCheckpoints(all, step);
   if (files.length === 0) throw noCheckpoint(`job ${job} in ${first}`, all, step);
   return { files, load: loadModel, isStored };
-}
-
-function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | undefined) {
-  try {
-    return accessOf(env, context);
-  } catch (error) {
-    const message = `no local run has a job "${source}", and ${(error as Error).message}`;
-    throw new CommandError('BadInput', message, error);
-  }
-}
-
-async function* fromCluster(
-  { source, ...request }: Source,
-  step: CheckpointSelector,
-  { terminal, signal, env }: Lookup,
-) {
-  const access = clusterFor(source, env, request.context);
-  const namespace = request.namespace ?? access.namespace ?? 'default';
-  const client = new KubeClient({
-    kubeconfig: access.kubeconfig,
-    clock: systemClock,
-    random: () => terminal.random(),
-    userAgent: 'hayate-export',
-  });
-  const explainLookup = (error: unknown): never => {
-    if (!(error instanceof ApiError)) throw error;
-    const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
-    const lookedLocally = request.context === undefined && request.namespace === undefined;
-    const also = lookedLocally ? `no local run has a job ${source}; ` : '';
-    throw new CommandError('BadInput', `${also}${message}`, error);
-  };
-  const explainRead = (error: unknown): never => {
-    throw readProblem(error, source, access, namespace);
-  };
-  try {
-    const stored = await unlessAborted(client.get<TrainingJob>(resource, namespace, source), signal).catch(
-      explainLookup,
-    );
-    const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
-    const { directory } = job.spec.checkpoint;
-    if (isS3Url(directory)) {
-      const locations = [`${directory}/${job.metadata.uid}`];
-      yield await unlessAborted(inStorage(source, locations, step, requiredStepOf(job, step)), signal);
-      return;
-    }
-    if (isLocalCluster(access)) {
-      const advice = "pass the cluster's directory instead, as in 'hayate export .hayate'";
-      throw new CommandError('BadInput', `job ${source} is on a cluster of hayate up, which has no exec; ${advice}`);
-    }
-    const volume = await openVolume(
-      job,
-      {
-        client,
-        exec: (pod, command) => execInPod(client.login, pod, command, { signal }),
-        signal,
-        notice: (line) => terminal.writeError(`${source}: ${line}\n`),
-      },
-      step,
-    ).catch(explainRead);
-    // Explain errors in `run` itself. The caller reads most files, and its errors do not pass through this generator.
-    const run: Run = (command) => volume.run(command).catch(explainRead);
-    try {
-      yield await findOnVolume(run, job, step);
-    } finally {
-      await volume.close();
-    }
-  } finally {
-    await client.close();
-  }
-}
-
-/** Adds advice to an error of a request or an exec that was needed to read a job's volume. */
-function readProblem(error: unknown, job: string, access: ClusterAccess, namespace: string): unknown {
-  if (error instanceof ExecError)
-    return new CommandError('BadInput', `${error.message}; ${withoutReaderAdvice}`, error);
-  if (!(error instanceof ApiError)) return error;
-  const problem = accessProblem(error, access, namespace) ?? `${error.serverMessage}; ${withoutReaderAdvice}`;
-  return new CommandError('BadInput', `cannot read the volume of job ${job}: ${problem}`, error);
 }
 
 /**

@@ -155,9 +155,10 @@ export function jobInRun(job: string, run: string) {
     return createdMs === undefined ? [] : [{ namespace, link, createdMs }];
   });
   const { namespace, link, createdMs } = links.toSorted((a, b) => b.createdMs - a.createdMs)[0]!;
+  const report = finalReportIn(link);
   // The runs of 0.7.0 have no mark.
-  const hasOnlyEvaluated = existsSync(join(link, evaluationMarkName)) || finalReportIn(link)?.steps === 0;
-  return { run, namespace, createdMs, uid: targetOf(link), hasOnlyEvaluated };
+  const hasOnlyEvaluated = existsSync(join(link, evaluationMarkName)) || report?.steps === 0;
+  return { run, namespace, createdMs, uid: targetOf(link), hasOnlyEvaluated, report };
 }
 
 const evaluationMarkName = 'only-evaluates';
@@ -210,7 +211,7 @@ function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
 
 function finalReportIn(workDirectory: string) {
   const text = readOptional(join(workDirectory, 'reports/0.json'));
-  return finalReport.pick({ model: true, steps: true }).safeParse(parseOptional(text)).data;
+  return finalReport.pick({ model: true, steps: true, privatePage: true }).safeParse(parseOptional(text)).data;
 }
 
 const namesIn = (directory: string) => listOptional(directory).filter((name) => !name.startsWith('.'));

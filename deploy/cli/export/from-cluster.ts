@@ -3,14 +3,15 @@ import { posix } from 'node:path';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
-import { labels } from '@hayate/crds/worker-config.ts';
+import { labels, onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { workerContainer } from '@hayate/operator/trainingjob/desired/labels.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { attemptOf } from '@hayate/operator/trainingjob/worker-pod.ts';
-import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
+import { loadRemoteModel, type RemoteFiles } from '@hayate/worker/inspect/model.ts';
+import { reportName } from '@hayate/worker/inspect/results.ts';
 
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, isBefore, noCheckpoint, requireFinalStep, selectCheckpoints } from './find.ts';
@@ -53,7 +54,10 @@ export async function openVolume(
   const isRunning = worker.status?.phase === 'Running';
   if (!isRunning && hasEphemeralCheckpoints(job, worker)) {
     const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/guides/jobs.md)';
-    throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
+    throw new CommandError(
+      'BadInput',
+      `the ${onlyEvaluates(job.spec) ? 'results' : 'checkpoints'} of job ${name} were lost with its pod; ${advice}`,
+    );
   }
   const runIn = (pod: Pod, command: readonly string[]) => {
     const container = pod === worker ? workerContainer(worker)!.name : readerContainerName;
@@ -110,8 +114,10 @@ async function startReaderWithFiles(
   const directory = jobDirectoryOf(job);
   // Rank 0 creates the directory on each node on which it starts, so look for a checkpoint if the job must have one.
   // A node that rank 0 has left has only its earlier checkpoints.
-  const pattern = job.status?.phase === 'Succeeded' ? '*.safetensors' : job.metadata.uid;
-  const finalStep = requiredStepOf(job, selector);
+  const isEvaluation = onlyEvaluates(job.spec);
+  const ofSuccess = isEvaluation ? reportName : '*.safetensors';
+  const pattern = job.status?.phase === 'Succeeded' ? ofSuccess : job.metadata.uid;
+  const finalStep = isEvaluation ? undefined : requiredStepOf(job, selector);
   const keepIfItHasFiles = async (reader: Pod): Promise<boolean> => {
     let hasFiles = false;
     try {
@@ -126,7 +132,7 @@ async function startReaderWithFiles(
   const missingOn = (...readers: Pod[]) => {
     const nodes = new Set(readers.map(({ spec }) => spec.nodeName));
     const checkpoint = finalStep === undefined ? 'checkpoint' : `checkpoint of the final step ${finalStep}`;
-    return `${directory} has no ${checkpoint} on node ${[...nodes].join(', nor on node ')}`;
+    return `${directory} has no ${isEvaluation ? 'report' : checkpoint} on node ${[...nodes].join(', nor on node ')}`;
   };
   const forOlder = finalStep === undefined ? '' : '; --step exports an older checkpoint';
   const notFound = (problem: string) =>
@@ -162,7 +168,7 @@ function ignoreExecError(error: unknown): undefined {
   if (!(error instanceof ExecError)) throw error;
 }
 
-function jobDirectoryOf({ metadata, spec }: TrainingJob): string {
+export function jobDirectoryOf({ metadata, spec }: TrainingJob): string {
   return posix.resolve(volumePath, spec.checkpoint.directory, metadata.uid);
 }
 
@@ -184,18 +190,22 @@ export async function findOnVolume(run: Run, job: TrainingJob, selector: Checkpo
   requireFinalStep(`job ${job.metadata.name} in ${directory}`, all, requiredStepOf(job, selector));
   const files = selectCheckpoints(all, selector);
   if (files.length === 0) throw noCheckpoint(`job ${job.metadata.name} in ${directory}`, all, selector);
-  const remote: Parameters<typeof loadRemoteModel>[1] = {
+  const remote = filesOnVolume(run);
+  return {
+    files,
+    load: (file: string, base?: Parameters<typeof loadRemoteModel>[2]) => loadRemoteModel(file, remote, base),
+    isStored: async (file: string) => (await list()).includes(file),
+  };
+}
+
+export function filesOnVolume(run: Run): RemoteFiles {
+  return {
     async sizeOf(path) {
       const size = String(await run(['sh', '-c', 'test ! -f "$0" || stat -Lc %s "$0"', path]));
       return size === '' ? undefined : Number(size);
     },
     read: (path, offset, bytes) =>
       run(['dd', `if=${path}`, 'bs=1M', 'iflag=skip_bytes,count_bytes,fullblock', `skip=${offset}`, `count=${bytes}`]),
-  };
-  return {
-    files,
-    load: (file: string, base?: Parameters<typeof loadRemoteModel>[2]) => loadRemoteModel(file, remote, base),
-    isStored: async (file: string) => (await list()).includes(file),
   };
 }
 

@@ -16,7 +16,7 @@ import { hasCheckpoints, jobInRun, runsOf, sourceOfJob } from './find.ts';
 
 export interface Lookup {
   /** The command that the advice in an error names. */
-  command: 'export' | 'explain';
+  command: 'export' | 'explain' | 'results';
   terminal: Terminal;
   signal: AbortSignal;
   env: NodeJS.ProcessEnv;
@@ -40,23 +40,36 @@ export async function localRunOf(name: string, lookup: Lookup): Promise<string |
   const trained = jobs.find(({ run }) => hasCheckpoints(name, run)) ?? latest;
   const localCommand = `npx hayate ${command} ${shellQuote(displayPath(sourceOfJob(name, trained.run), terminal.cwd))}`;
 
-  const newer = await newerOnCluster(name, latest, lookup);
-  if (newer !== undefined) {
-    const { access, namespace } = newer;
-    const lines = [
-      `${name} has run on this machine, but ${describeNamespace(access, namespace)} has a newer job of that name`,
-      `  for the cluster's job   npx hayate ${command} ${name} ${contextFlags(access, namespace)}`,
-      `  for the local run       ${localCommand}`,
-    ];
-    throw new CommandError('BadInput', lines.join('\n'));
-  }
+  await refuseIfNewerOnCluster(name, latest, localCommand, lookup);
   if (trained === latest) return latest.run;
   const problem = `the latest run of ${name}, ${displayPath(latest.run, terminal.cwd)}, has no checkpoint`;
   throw new CommandError('BadInput', `${problem}; for an earlier run that has one: ${localCommand}`);
 }
 
+/** @param forLocal how to get at the local run instead */
+export async function refuseIfNewerOnCluster(
+  name: string,
+  local: ReturnType<typeof jobInRun>,
+  forLocal: string,
+  lookup: Lookup,
+): Promise<void> {
+  const newer = await newerOnCluster(name, local, lookup);
+  if (newer === undefined) return;
+  const { access, namespace } = newer;
+  const lines = [
+    `${name} has run on this machine, but ${describeNamespace(access, namespace)} has a newer job of that name`,
+    `  for the cluster's job   npx hayate ${lookup.command} ${name} ${contextFlags(access, namespace)}`,
+    `  for the local run       ${forLocal}`,
+  ];
+  throw new CommandError('BadInput', lines.join('\n'));
+}
+
 /** Returns where the current cluster has a newer job of that name. A cluster that does not answer in time has none. */
-async function newerOnCluster(name: string, local: ReturnType<typeof jobInRun>, { terminal, signal, env }: Lookup) {
+async function newerOnCluster(
+  name: string,
+  local: ReturnType<typeof jobInRun>,
+  { command, terminal, signal, env }: Lookup,
+) {
   const access = currentCluster(env);
   if (access === undefined || isLocalCluster(access)) return undefined;
   const { kubeconfig } = access;
@@ -68,7 +81,7 @@ async function newerOnCluster(name: string, local: ReturnType<typeof jobInRun>, 
       const { metadata, spec } = await unlessAborted(client.get<TrainingJob>(resource, namespace, name), deadline);
       // The cluster's timestamps have whole seconds.
       const isNewer = Date.parse(metadata.creationTimestamp ?? '') + 1000 > local.createdMs;
-      return isNewer && metadata.uid !== local.uid && !onlyEvaluates(spec);
+      return isNewer && metadata.uid !== local.uid && (command === 'results' || !onlyEvaluates(spec));
     } finally {
       await client.close();
     }

@@ -89,6 +89,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...(first.warnings ?? []).map(({ message }) => row('warning', message)),
     ...(first.mlflowRun === undefined ? [] : [row('MLflow', first.mlflowRun)]),
     ...modelRows(state, first, shown),
+    ...resultRows(state, first, shown),
   ];
 }
 
@@ -111,7 +112,7 @@ function headline({ state, seconds }: JobResult, first: FinalReport): string {
 }
 
 function trainingText(state: JobState, first: FinalReport): string {
-  if (first.steps === 0) return `none, since steps is 0; nothing is saved (${engineText(first)})`;
+  if (first.steps === 0) return `none, since steps is 0; no model is saved (${engineText(first)})`;
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
   const { steps, seconds } = first.trained;
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
@@ -141,7 +142,8 @@ function initialWeightsRows(state: JobState, { initialWeights = [] }: FinalRepor
   return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
 }
 
-function validationRows({ totalSteps }: JobState, { steps, validation, best, stoppedEarly }: FinalReport): string[] {
+function validationRows({ totalSteps }: JobState, report: FinalReport): string[] {
+  const { steps, validation, sources = [], best, stoppedEarly } = report;
   if (validation === undefined) return [];
   const when = best?.step === 0 ? 'before training' : `best after step ${best?.step}`;
   const better =
@@ -149,6 +151,7 @@ function validationRows({ totalSteps }: JobState, { steps, validation, best, sto
   const stopped = `early, after ${formatInteger(steps)} of ${formatCount(totalSteps, 'step')}: ${stoppedEarly}`;
   return [
     row('validation', formatMetrics(validation.metrics)),
+    ...sources.map(({ source, name, metrics }) => row('', `source ${source} (${name}): ${formatMetrics(metrics)}`)),
     ...better,
     ...(stoppedEarly === undefined ? [] : [row('stopped', stopped)]),
   ];
@@ -168,6 +171,14 @@ function modelRows({ isModelPersistent }: JobState, report: FinalReport, shown: 
     row('model', shown(model)),
     ...(hasEarlierBest(report) ? [row('', `the best model (step ${best?.step}) is in the subdirectory best`)] : []),
   ];
+}
+
+function resultRows({ isModelPersistent }: JobState, report: FinalReport, shown: (path: string) => string): string[] {
+  const { privatePage, rowResults } = report;
+  if (privatePage === undefined) return [];
+  if (isModelPersistent === false)
+    return [row('report', 'lost with its pod; set checkpoint.volumeClaimName to keep it')];
+  return [row('report', shown(privatePage)), ...(rowResults === undefined ? [] : [row('rows', shown(rowResults))])];
 }
 
 function engineText({ engine, device, precision }: FinalReport): string {
@@ -334,8 +345,8 @@ export function nextSteps(
   isInDefaultDirectory = true,
 ): string[] {
   const pages = results.flatMap(({ ranks }) => {
-    const { model, privatePage } = ranks[0] ?? {};
-    return model === undefined ? [] : [`  ${reportUrl(model, privatePage)}`];
+    const url = reportUrl(ranks[0] ?? {});
+    return url === undefined ? [] : [`  ${url}`];
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
   const hasCurves = results.length === 0 || results.some(({ ranks }) => ranks[0]?.steps !== 0);
@@ -363,7 +374,7 @@ export function nextSteps(
 
 const reportPrompts = {
   start: 'Open this in a browser and draw a digit: the model that you just trained will classify it',
-  run: 'Open this in a browser to see the training report',
+  run: 'Open this in a browser to see the report',
 };
 
 export function finishedEvent(result: JobResult): object {

@@ -35,6 +35,18 @@ describe('nextSteps of hayate submit', () => {
     assert.match(nextSteps([job('named')], [], access, false).join('\n'), /run the same command again/);
   });
 
+  it('shows how to fetch the results of an evaluation, unless they were lost with its pod', () => {
+    const ranks = [{ steps: 0, privatePage: '/volume/report.html' }] as never;
+    const results = [ended('a', 'Succeeded', true), ended('b', 'Succeeded', false)].map(({ state }) => ({
+      state,
+      ranks,
+    }));
+    assert.deepEqual(nextSteps([job('a'), job('b')], results, access), [
+      'To download the private report and the results of the rows:',
+      '  npx hayate results a --context lab --namespace team',
+    ]);
+  });
+
   it('shows an export command for each persisted model', () => {
     const results = [ended('a', 'Succeeded', true), ended('b', 'Succeeded', true), ended('c', 'Succeeded', false)];
     assert.deepEqual(nextSteps([job('a'), job('b'), job('c')], results, access), [

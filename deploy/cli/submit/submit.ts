@@ -229,10 +229,16 @@ export function nextSteps(
     if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
     return exportCommands(state.name, `${state.name} ${contextFlags(access, job.metadata.namespace)}`, ranks?.[0]);
   });
-  const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));
-  const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
+  const fetches = jobs.flatMap((job) => {
+    const { state, ranks } = findResult(results, job) ?? {};
+    if (ranks?.[0]?.privatePage === undefined || state?.isModelPersistent === false) return [];
+    return `  npx hayate results ${job.metadata.name} ${contextFlags(access, job.metadata.namespace)}`;
+  });
+  const isInS3 = results.some(({ ranks }) => (ranks?.[0]?.model ?? ranks?.[0]?.privatePage)?.startsWith('s3://'));
+  const heading = (what: string) => `To download ${what}${isInS3 ? ", with the bucket's credentials" : ''}:`;
   return [
-    ...(commands.length === 0 ? [] : [heading, ...commands]),
+    ...(commands.length === 0 ? [] : [heading('the model and its training report'), ...commands]),
+    ...(fetches.length === 0 ? [] : [heading('the private report and the results of the rows'), ...fetches]),
     ...jobs
       .filter((job) => findResult(results, job) === undefined)
       .flatMap((job) => detachHints(job, access, hasGeneratedNames)),

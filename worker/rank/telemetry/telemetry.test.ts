@@ -311,8 +311,11 @@ describe('telemetry server', () => {
     const buckets = [{ id: 0, layer: 1, elements: 32, parts, collective: 'two-shot', reason: '' }] as const;
     const plan = { worldSize: 2, ranksPerHost: 1, order: 'Priority', chunkBytes: 0, buckets } as const;
     const constants = { alphaSeconds: 0, betaSecondsPerByte: 1 / 1024, gammaSecondsPerByte: 0, overheadSeconds: 0 };
-    const validations = [{ step: 3, metrics: { loss: 0.5, accuracy: 0.75 }, isBest: true }];
-    run = { ...withStep(run, step(3, 0.02)), built, validations, loss: 1.5 };
+    const validations = [
+      { step: 3, metrics: { loss: 0.5, accuracy: 0.75 }, isBest: true, sources: { 2: { loss: 4 } } },
+    ];
+    const predictions = { sourceNames: { 2: 'secret.jsonl' } };
+    run = { ...withStep(run, step(3, 0.02)), built, validations, predictions, loss: 1.5 };
     run = { ...run, agreed: { plan, constants }, submissions: [3] };
     metrics.observeStep(step(3, 0.02));
     const once = await lines();
@@ -329,6 +332,8 @@ describe('telemetry server', () => {
     has('hayate_loss 1.5');
     has('hayate_validation{metric="loss"} 0.5');
     has('hayate_validation{metric="accuracy"} 0.75');
+    has('hayate_source_validation{source="2",metric="loss"} 4');
+    assert.doesNotMatch(text, /secret/);
     has('hayate_learning_rate 0.25');
     has('hayate_step_seconds_bucket{le="0.025"} 1');
     has('hayate_exposed_communication_seconds_sum 0.005');

@@ -60,6 +60,44 @@ describe('completions of a long prompt with a chunked loss', function () {
   });
 });
 
+describe('the validations that generate', () => {
+  /** A generation takes one second, and a step takes `stepMs`. */
+  async function generatedSteps(stepMs: number, stopStep?: number): Promise<number[]> {
+    let nowMs = 0;
+    const encode = () => {
+      nowMs += 1000;
+      return [1];
+    };
+    const completions = () => ({ model, tokenizer: { ...tokenizer, encode }, prompts: ['1'], maxNewTokens: 1 });
+    const validation = { data, everySteps: 1, onStart: true, completions };
+    const request = { parameters: {}, batchSize: 1, seed: 1, recycling: true, engine: await openTestEngine('wasm') };
+    const steps: number[] = [];
+    await trainSingleRank(await buildTraining({ ...request, program: { ...program, validation } }), {
+      steps: 12,
+      clock: () => nowMs,
+      post(message) {
+        if (message.kind === 'phase' && message.phase === 'validating') nowMs += stepMs;
+        if (message.kind === 'completions') steps.push(message.step);
+      },
+      reportValidation: async ({ step }) => ({ isBest: false, ...(step === stopStep && { stopReason: 'enough' }) }),
+    });
+    return steps;
+  }
+
+  it('are all if steps are slow', async () => assert.equal((await generatedSteps(60_000)).length, 13));
+
+  it('are as many as fit into 5 % of the time', async () => {
+    // The job takes 137 s, of which 5 % are 6.85 s.
+    assert.deepEqual(await generatedSteps(10_000), [0, 5, 7, 9, 11, 12]);
+  });
+
+  it('include the first and the last, also after an early stop, and each only once', async () => {
+    assert.deepEqual(await generatedSteps(1), [0, 12]);
+    assert.deepEqual(await generatedSteps(1, 3), [0, 3]);
+    assert.deepEqual(await generatedSteps(60_000, 2), [0, 1, 2]);
+  });
+});
+
 describe('completions with a cache', function () {
   this.timeout(300_000);
   const trainedLength = 16;

@@ -48,7 +48,6 @@ export function reportPage(model: TrainedModel, history: History, options: PageO
     sourcesHtml(history),
     rows && classesHtml(rows),
     confusionMatrixHtml(predictions, model.layers.metadata?.classes),
-    rows && worstRowsHtml(rows),
     isPrivate ? completionsHtml(predictions) : '',
   ].join('');
   const read = (url: URL) => readFileSync(url, 'utf8');
@@ -65,7 +64,7 @@ export function reportPage(model: TrainedModel, history: History, options: PageO
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
 <title>${escapeHtml(history.job)} – Hayate</title>
 <style>
-${read(new URL('./page.css', import.meta.url))}${tables === '' ? '' : read(new URL('./predictions.css', import.meta.url))}</style>
+${read(new URL('./page.css', import.meta.url))}${tables === '' && rows === undefined ? '' : read(new URL('./predictions.css', import.meta.url))}</style>
 </head>
 <body>
 <main>
@@ -78,7 +77,7 @@ ${digitWeights === undefined ? '' : recognizer(digitWeights)}
 ${tables}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
-${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
+${rows === undefined ? '' : worstRowsHtml(rows)}${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
 <footer>
 <p>${isPrivate ? privateNote : `The trained model is in the same directory as this page: ${filesHtml(model)}.`}</p>
 ${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>

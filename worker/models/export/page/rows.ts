@@ -17,7 +17,7 @@ function columnsOf(outcome: Outcome): Record<string, string> {
   switch (outcome.kind) {
     case 'class': {
       const { label, prediction, scores } = outcome;
-      return { Label: label, Prediction: `${prediction} (${formatPercent(scores[prediction]!)})` };
+      return { Label: label, Prediction: prediction, Score: number(scores[prediction]!) };
     }
     case 'labels':
       return { Label: outcome.label.join(', '), Prediction: outcome.prediction.join(', ') };

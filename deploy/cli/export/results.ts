@@ -1,0 +1,63 @@
+import { dirname, join, resolve } from 'node:path';
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
+import type { RemoteFiles } from '@hayate/worker/inspect/model.ts';
+import { copyResults, storedFiles } from '@hayate/worker/inspect/results.ts';
+import { type CommandOf, defaultDirectory } from '../command.ts';
+import { CommandError } from '../command-error.ts';
+import { displayPath } from '../format.ts';
+import type { Terminal } from '../output.ts';
+import { clusterJob } from './cluster-job.ts';
+import { jobInRun, runsOf } from './find.ts';
+import { filesOnVolume, jobDirectoryOf } from './from-cluster.ts';
+import { type Lookup, refuseIfNewerOnCluster } from './local-run.ts';
+
+/**
+ * Copies the private report of a job and the results of its rows to this machine.
+ * @returns the exit status
+ */
+export async function fetchResults(
+  request: CommandOf<'results'>,
+  terminal: Terminal,
+  signal: AbortSignal,
+  env: NodeJS.ProcessEnv,
+): Promise<number> {
+  const { source: name, output } = request;
+  if (/[./]/.test(name)) throw new CommandError('BadInput', `${name} is not the name of a job; pass its metadata.name`);
+  if (/^\w+:\/\//.test(output)) throw new CommandError('BadInput', `--output is ${output}, but it must be a path`);
+  const target = resolve(terminal.cwd, output, `${name}-results`);
+  for await (const { directory, files } of locate(request, { command: 'results', terminal, signal, env })) {
+    const copied = await unlessAborted(copyResults(directory, files, target), signal);
+    if (copied.length === 0) throw noResults(name, `${directory} has no report`);
+    for (const file of copied) terminal.write(`${name}: ${displayPath(file, terminal.cwd)}\n`);
+  }
+  return 0;
+}
+
+function noResults(name: string, problem: string): CommandError {
+  const rule = 'a built-in program for texts or images writes them when it succeeds, if it has validation data';
+  return new CommandError('BadInput', `job ${name} has no results, as ${problem}; ${rule}`);
+}
+
+/** Yields the job's own directory once. It can be read until the caller advances the generator. */
+async function* locate(
+  request: CommandOf<'results'>,
+  lookup: Lookup,
+): AsyncGenerator<{ directory: string; files: RemoteFiles }> {
+  const { source: name, context, namespace } = request;
+  const { cwd } = lookup.terminal;
+  const [run] = (context ?? namespace) === undefined ? runsOf(name, join(cwd, defaultDirectory)) : [];
+  if (run !== undefined) {
+    const local = jobInRun(name, run);
+    const page = local.report?.privatePage;
+    const shown = page === undefined || isS3Url(page) ? page : displayPath(page, cwd);
+    await refuseIfNewerOnCluster(name, local, shown === undefined ? 'it has no results' : `see ${shown}`, lookup);
+    const problem = local.report === undefined ? 'has not succeeded' : 'has written none';
+    if (page === undefined) throw noResults(name, `its latest run, ${displayPath(run, cwd)}, ${problem}`);
+    return yield { directory: dirname(page), files: storedFiles };
+  }
+  for await (const stored of clusterJob(request, undefined, lookup)) {
+    if ('url' in stored) yield { directory: stored.url, files: storedFiles };
+    else yield { directory: jobDirectoryOf(stored.job), files: filesOnVolume(stored.run) };
+  }
+}
