@@ -22,6 +22,17 @@ export type AttentionChoice =
   | { kernel: 'cudnn'; masking: 'none' | 'bias' | 'offsets' }
   | { kernel: 'plain'; reason: string };
 
+/** Fewer scores fit in a CPU's cache, and the allocator reuses their memory. */
+const minLoopedScores = 2 ** 22;
+
+/**
+ * Whether a CPU computes attention for one sample after another. The scores of a whole batch would need fresh memory
+ * in each call, and the operating system takes longer to clear it than the softmax takes.
+ */
+export function attendsBySample({ q, k }: AttentionShapes): boolean {
+  return q.shape[0]! > 1 && elementsOf(q.shape.slice(0, 3)) * k.shape[1]! >= minLoopedScores;
+}
+
 /** The start of the note that the user sees if a GPU cannot use fused attention. */
 export const attentionFallback = "attention falls back from cuDNN's fused kernel to ops that take more time and memory";
 

@@ -1,6 +1,7 @@
 import {
   type AttentionShapes,
   type AttentionTarget,
+  attendsBySample,
   chooseAttention,
   cudnnWorkspaceBytes,
 } from '../../engine/attention-choice.ts';
@@ -185,9 +186,10 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   const [, keys] = shapes.k.shape as Axes;
   const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
+  const samplesAtOnce = gpu === undefined && attendsBySample(shapes) ? 1 : batch;
   // Without cuDNN, the scores and probabilities are stored in float32. The backward pass also stores their gradients.
   if (choice?.kernel !== 'cudnn')
-    return { workspace: 0, scores: (isGradient ? 16 : 8) * batch * heads * queries * keys };
+    return { workspace: 0, scores: (isGradient ? 16 : 8) * samplesAtOnce * heads * queries * keys };
   const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
   return {
     workspace: isGradient ? cudnnWorkspaceBytes(shapes, documentsPerSample) : 0,

@@ -91,6 +91,7 @@ function run(
   problem: Problem,
   precision: Target['precision'],
   computation = computationOf(problem),
+  lowerFor = client.platform,
 ) {
   const mask = range(batch).flatMap((sample) =>
     range(problem.keys).map((key) => isAttended(sample, key, problem.keys)),
@@ -107,6 +108,7 @@ function run(
       Float32Array.from(sinkLogits),
     ],
     precision,
+    lowerFor,
   );
 }
 
@@ -262,6 +264,23 @@ describe('plain attention @native', () => {
           assertClose(outputs[at]!.data, values, precision === 'float32' ? 1e-5 : 2e-2, names[at]),
         );
       }
+    }).timeout(120_000);
+  }
+
+  // The tests above compare the lowering for a whole batch, which GPUs always get, with the formula.
+  for (const variant of [
+    { masked: true, sinks: true },
+    { causal: true, packed: true, window: 100 },
+  ]) {
+    it(`gives the same for one large sample after another as for their batch, with ${JSON.stringify(variant)}`, () => {
+      const problem = { queries: 512, keys: 512, keyHeads: 2, headSize: 2, ...variant };
+      const computation = computationOf(problem);
+      const loops = (platform: Target['platform']) =>
+        lowerComputation(computation, { platform, precision: 'float32', computeCapability: 0 }).text.match(/\.while/g);
+      assert.deepEqual([loops('cpu')?.length, loops('cuda')], [2, null]);
+      const looped = run(client, problem, 'float32', computation, 'cpu');
+      const whole = run(client, problem, 'float32', computation, 'cuda');
+      whole.outputs.forEach(({ data }, at) => assertClose(looped.outputs[at]!.data, data, 1e-5, names[at]));
     }).timeout(120_000);
   }
 

@@ -22,6 +22,7 @@ import {
   transpose,
 } from '../stablehlo/ops.ts';
 import { f32 } from '../stablehlo/types.ts';
+import { overSamples } from './attention-samples.ts';
 import { type TileOperands, tiledAttention, tiledAttentionGrad, tileTokens } from './attention-tiles.ts';
 import {
   type AttentionOperands,
@@ -216,7 +217,12 @@ function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Cont
     return tiledAttention(inputs, (tile) => plainAttention(ofTile(tile, attrs), context.precision));
   const choice = choose(inputs, attrs, context);
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, choice);
-  const ofKeys = choice.kernel === 'cudnn' ? cudnnAttention(operands) : plainAttention(operands, context.precision);
+  const { q } = operands;
+  const shapes = [q.shape, [sizeOf(q, 0), sizeOf(q, 2), sizeOf(q, 1)]];
+  const ofKeys =
+    choice.kernel === 'cudnn'
+      ? cudnnAttention(operands)
+      : overSamples(operands, shapes, context, (samples) => plainAttention(samples, context.precision));
   const outputs = inputs.sinks === undefined ? ofKeys : withSinks(ofKeys as [Tensor, Tensor], inputs.sinks);
   return outputs.with(0, zeroEmptyQueries(outputs[0] as Tensor));
 }
@@ -231,7 +237,13 @@ function attentionGrad(inputs: AttentionInputs & BackwardOperands, attrs: Attent
   const backward = { ...inputs, dy: zeroEmptyQueries(inputs.dy) };
   const ofSinks = inputs.sinks === undefined ? [] : [sinksGrad(inputs.sinks, backward)];
   if (choice.kernel === 'cudnn') return [...cudnnAttentionGrad(operands, backward, context), ...ofSinks];
-  return [...plainAttentionGrad(operands, backward, context.precision), ...ofSinks];
+  const shapes = [inputs.q, inputs.k, inputs.v].map(({ shape }) => shape);
+  const gradients = overSamples(operands, shapes, context, (samples, ofSamples) => {
+    const { y, dy, logSumExp } = backward;
+    const ofOutputs = { y: ofSamples(y), dy: ofSamples(dy), logSumExp: ofSamples(logSumExp) };
+    return plainAttentionGrad(samples, ofOutputs, context.precision);
+  });
+  return [...gradients, ...ofSinks];
 }
 
 export const attentions: Lowerings = { Attention: attention, AttentionGrad: attentionGrad };

@@ -22,6 +22,7 @@ import {
   sizeOf,
   sub,
   sum,
+  transpose,
 } from '../stablehlo/ops.ts';
 import { convert } from '../stablehlo/types.ts';
 import { oneHotMask } from './indexing.ts';
@@ -128,6 +129,12 @@ function forEachGroup(
   });
 }
 
+/**
+ * Transposes a matrix in a kernel of its own, which is vectorized. If XLA merged the transposition into a matmul, it
+ * would copy one element at a time, and the matmul of a block would take up to twice as long.
+ */
+const transposedCopy = (matrix: Tensor) => materialize(transpose(materialize(matrix), [1, 0]));
+
 function linearOnCpu(
   { x, weights, groups }: LinearInputs,
   { transposed, sums }: GroupedLinearAttrs,
@@ -138,10 +145,10 @@ function linearOnCpu(
   const rows = sums ? tokens : tokens * k;
   const zeros = builder.constant(0, 'f32', [rows, outputs]);
   const y = forEachGroup(groups, sizeOf(weights, 0), zeros, (group, before) => {
-    const matrix = dynamicRow(group.inner(weights), group.index);
+    const stored = dynamicRow(group.inner(weights), group.index);
+    const matrix = transposed ? stored : transposedCopy(stored);
     return group.forEachBlock(before, ({ assignments, isUsed }, current, inner) => {
-      const equation = transposed ? 'ri,io->ro' : 'ri,oi->ro';
-      const product = einsum(equation, rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
+      const product = einsum('ri,io->ro', rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
       // Add each product to its output row with a scatter-add, which is deterministic on a CPU. Padding rows get an
       // out-of-bounds index, so that the scatter drops them.
       const targets = select(isUsed, sums ? div(assignments, k) : assignments, rows);
@@ -157,8 +164,8 @@ function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
   const zeros = builder.constant(0, 'f32', [numGroups, ...matrixShape]);
   return forEachGroup(groups, numGroups, zeros, (group, before) =>
     group.forEachBlock(before, (block, gradient, inner) => {
-      const dyRows = usedRowsOf(inner(dy), k, block);
-      const product = einsum('ro,ri->oi', dyRows, rowsOf(inner(x), k, block.assignments), precision, 'f32');
+      const dyColumns = transposedCopy(usedRowsOf(inner(dy), k, block));
+      const product = einsum('or,ri->oi', dyColumns, rowsOf(inner(x), k, block.assignments), precision, 'f32');
       const index = inner(group.index);
       return withDynamicRow(gradient, index, add(dynamicRow(gradient, index), product));
     }),
