@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtempDisposableSync, readFileSync } from 'node:fs';
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
@@ -73,6 +73,22 @@ async function runStages(queueName?: string): Promise<void> {
   await run('npx', ['hayate', 'export', 'chat-dpo', '--namespace', 'default', '--output', folder.path]);
   const adapter = JSON.parse(readFileSync(path.join(folder.path, 'chat-dpo/adapter_config.json'), 'utf8'));
   assert.equal(adapter.base_model_name_or_path, 'HuggingFaceTB/SmolLM2-135M-Instruct');
+
+  if (queueName !== undefined) return;
+  const rows = await evaluate(onTestNode('chat-dpo.yaml', endpoint, undefined), folder.path);
+  const margin = rows.reduce((sum, row) => sum + row.chosenReward - row.rejectedReward, 0) / rows.length;
+  assert.ok(Math.abs(margin - validations.at(-1).metrics.rewardMargin) < 1e-4, `${margin} in ${rows.length} rows`);
+}
+
+/** Evaluates a finished job on the cluster, and fetches the result of each row from the volume. */
+async function evaluate(job: object, folder: string): Promise<{ chosenReward: number; rejectedReward: number }[]> {
+  const manifest = path.join(folder, 'job.json');
+  writeFileSync(manifest, JSON.stringify(job));
+  const printed = await run('npx', ['hayate', 'evaluate', manifest, '--submit', '--data', '/data/preferences.jsonl']);
+  const [, name = ''] = /npx hayate results (\S+)/.exec(printed) ?? assert.fail(printed);
+  await run('npx', ['hayate', 'results', name, '--namespace', 'default', '--output', folder]);
+  const lines = readFileSync(path.join(folder, `${name}-results/rows.jsonl`), 'utf8').trimEnd();
+  return lines.split('\n').map((line) => JSON.parse(line));
 }
 
 describe('A second stage on a real cluster', function () {
