@@ -9,7 +9,7 @@ import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import { trainSingleRank } from '../step/testing/train-single-rank.ts';
+import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
 
 // test/round-trips/heads.test.ts compares these programs with transformers and TRL.
 describe('classifiers and reward models', function () {
@@ -62,6 +62,33 @@ describe('classifiers and reward models', function () {
 
   const classify = (data: unknown, more: object = {}) =>
     open('text-classification', { model: modelWith('bert'), data, ...more });
+
+  it('give each validation row of an encoder its own result, whether or not passes pack the rows', async () => {
+    const textOf = (at: number) =>
+      'abcdefghijklmnopqrstuvwxyz'.slice(at % 7, (at % 7) + (at % 3 === 0 ? 19 : 1 + (at % 5)));
+    const data = write(Array.from({ length: 37 }, (_, at) => ({ text: textOf(at), label: at % 2 })));
+    const defined = await loadBuiltin('text-classification');
+    const parameters = parseParameters(defined, { model: modelWith('bert-classifier'), data, validationData: data });
+    const resultsWith = async (batchSize: number) => {
+      const program = withValidationSchedule(defined, parameters);
+      const { training, state } = await start(program, await openTestEngine('wasm'), parameters, { batchSize });
+      assert.equal(training.rowPacking !== undefined, batchSize > 1);
+      const posted = postedOf(await trainSingleRank(training, { state, steps: 1 }), 'rowResults');
+      const text = Buffer.concat(posted.flatMap(({ step, lines }) => (step === 0 ? [lines] : []))).toString();
+      return text
+        .trim()
+        .split('\n')
+        .map((line) => JSON.parse(line))
+        .map(({ index, outcome }) => ({ row: index as number, loss: outcome.loss as number }));
+    };
+    const [packed, padded] = [await resultsWith(16), await resultsWith(1)];
+    assert.deepEqual(
+      packed.map(({ row }) => row),
+      [...Array(37).keys()],
+    );
+    assert.ok(new Set(padded.map(({ loss }) => loss.toFixed(4))).size > 15, 'the rows have similar losses');
+    for (const [at, { loss }] of packed.entries()) assert.ok(Math.abs(loss - padded[at]!.loss) < 2e-5, `row ${at}`);
+  });
 
   describe('labels', () => {
     const several = 'multi_label_classification';

@@ -34,7 +34,7 @@ import { type StateInitializers, stateInitializers, stateLayout } from './initia
 import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { expectedDoublings } from './other-sizes.ts';
-import type { CompiledPlan, PlannerOptions } from './plan-builder.ts';
+import { type CompiledPlan, type PlannerOptions, rowPackingOf } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
@@ -295,7 +295,9 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
   const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
   const gpu = request.engine.allReduce?.device;
   const globalBatchSize = globalBatchSizeOf(request, training.machine.worldSize);
-  const passes = (globalBatchSize / ofPass.batchSize) * (training.rowPacking?.passes ?? 1);
+  // The planner may have split the batch further than that of `graph`, and so have packed it differently.
+  const packing = graph.feeds.some(({ part }) => part === 'packing') && rowPackingOf(ofPass, targetOf(request.engine));
+  const passes = (globalBatchSize / ofPass.batchSize) * (packing ? packing.passes : 1);
   const choosesSharding = gpu !== undefined && (request.sharding ?? 'Auto') === 'Auto';
   return {
     kind: 'built',

@@ -137,7 +137,7 @@ export class PlanBuilder {
     const { compiler } = this.target;
     const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
     const forwardSegments = depth * strategy.forwardSegments;
-    const packsRows = this.packingOf(strategy) !== undefined;
+    const packsRows = this.#trainsPackedRows(strategy);
     const options = { ...this.request, ...strategy, recycling, forwardSegments, packsRows };
     return compiler ? segmentedStep(graph, optimizer, options, compiler) : eagerStep(graph, optimizer, options);
   }
@@ -186,6 +186,11 @@ export class PlanBuilder {
     return this.#packings.get(microBatchSize);
   }
 
+  /** Whether packing needs gradient accumulators. */
+  #trainsPackedRows(strategy: Strategy): boolean {
+    return this.packingOf(strategy) !== undefined && this.request.onlyEvaluates !== true;
+  }
+
   /** Traces one micro-batch of a strategy. Undefined if the model cannot be split into micro-batches of that size. */
   async traceOf(strategy: Strategy): Promise<MicroBatchTrace | undefined> {
     const packedSamples = this.packingOf(strategy)?.samples;
@@ -220,7 +225,7 @@ export class PlanBuilder {
     if (folded === undefined) return undefined;
     // A sharded step needs no extra variables for gradient accumulation. It accumulates directly into the gradient
     // shards.
-    const accumulates = sharding === 'None' && (microBatches > 1 || this.packingOf(strategy) !== undefined);
+    const accumulates = sharding === 'None' && (microBatches > 1 || this.#trainsPackedRows(strategy));
     return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () =>
       chunkLoss(accumulates ? withGradientAccumulation(folded) : folded, lossChunks),
     );

@@ -1,4 +1,9 @@
 import assert from 'node:assert/strict';
+import { fromConfig } from '../models/hugging-face/build-model.ts';
+import { defineTraining } from '../program/define.ts';
+import { peakBytes } from './budget/peak.ts';
+import { planTraining } from './build.ts';
+import { estimatedTarget } from './plan-target.ts';
 import { chooseRowPacking } from './row-packing.ts';
 
 describe('the choice of packed passes', () => {
@@ -20,5 +25,38 @@ describe('the choice of packed passes', () => {
     const [cpu, gpu, gpus] = [choose({}), choose({ device: 'gpu' }), choose({ device: 'gpu', worldSize: 32 })];
     assert.ok(cpu.samples < gpu.samples && gpu.samples < gpus.samples, JSON.stringify([cpu, gpu, gpus]));
     assert.ok(cpu.passes > 2 && gpu.passes < 1.3 && gpus.passes < 1.3, JSON.stringify([cpu, gpu, gpus]));
+  });
+});
+
+describe('the memory of packed passes', function () {
+  this.timeout(120_000);
+  const config = {
+    model_type: 'bert',
+    hidden_size: 32,
+    intermediate_size: 32,
+    num_hidden_layers: 1,
+    num_attention_heads: 2,
+  };
+  const program = defineTraining({
+    model: (tf) => fromConfig(config).build(tf, { sequenceLength: 64, labels: ['a', 'b'], attentionDropout: 0 }),
+    loss: 'sparseSoftmaxCrossEntropy',
+    optimizer: () => ({ kind: 'adamw', learningRate: 1e-5, clip: { globalNorm: 1 } }),
+    data: () => [],
+  });
+  const job = { program, parameters: {}, batchSize: 4, seed: 0, recycling: true, singleRank: true };
+  const example = { x: {}, y: new Int32Array(4), rowLengths: { lengths: [8], sequenceLength: 64 } };
+  const plan = (changes: object) =>
+    planTraining({ ...job, ...changes }, estimatedTarget({ device: 'cpu', precision: 'float32' }, true));
+
+  it('never keeps a job from fitting a budget that its padded rows fit', async () => {
+    const budgetBytes = peakBytes(await plan({}));
+    assert.ok(peakBytes(await plan({ example })) > budgetBytes);
+    assert.equal((await plan({ example, budgetBytes })).rowPacking, undefined);
+  });
+
+  it('has no accumulators if the job only evaluates', async () => {
+    const { rowPacking, graph } = await plan({ example, onlyEvaluates: true });
+    assert.equal(rowPacking?.samples, 1);
+    assert.ok(graph.variables.every(({ kind }) => kind === 'trained'));
   });
 });
