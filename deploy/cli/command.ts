@@ -154,7 +154,12 @@ function defineCommands(program: Command) {
         ).argParser((text, earlier: { path: string }[] | undefined) => [...(earlier ?? []), dataSource(text)]),
       )
       .option('--job <name>', 'evaluate only this job of the files', string)
-      .option('--model <model>', 'score this model instead, such as the base model, or the folder of an export', string)
+      .option('--model <model>', 'score this model instead, such as the folder of an export', string)
+      .addOption(
+        new Option('--best', 'score the model of the best validation instead of the last')
+          .default(false)
+          .conflicts('model'),
+      )
       .option('--submit', 'run on the cluster; --context and --namespace imply it', false)
       .option('--print', 'only print the manifest, for kubectl apply', false)
       .addOption(set)

@@ -9,7 +9,14 @@ import { escapeControlCharacters } from './control-characters.ts';
 import { init } from './init.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
-import { exampleManifest, type Manifest, type Manifests, problemLine, readManifests } from './manifest.ts';
+import {
+  exampleManifest,
+  type Manifest,
+  type ManifestProblem,
+  type Manifests,
+  problemLine,
+  readManifests,
+} from './manifest.ts';
 import { readManifestFile } from './manifest-file.ts';
 import type { Terminal } from './output.ts';
 import type { Override } from './overrides.ts';
@@ -48,8 +55,11 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
         : (await import('./submit/submit.ts')).submit({ ...command, ...read }, terminal, signal, process.env);
     }
     case 'evaluate': {
-      const read = readJobs(command, terminal, () => true);
-      return read === undefined ? 2 : evaluate(command, read, terminal, signal);
+      // The jobs have finished, so their order does not matter.
+      const { problems, ...read } = readManifests(command.files.map(readManifestFile), () => true, command.set);
+      if (problems.length === 0) return evaluate(command, read, terminal, signal);
+      printProblems(problems, terminal);
+      return 2;
     }
     case 'up':
       return (await import('./up.ts')).up(command, terminal, signal, await gpusFor([]));
@@ -121,10 +131,14 @@ function readJobs(
     for (const warning of storageWarnings(read.jobs)) terminal.writeError(`${warning}\n`);
     return { ...read, jobs: inDependencyOrder(read.jobs) };
   }
+  printProblems(problems, terminal);
+  return undefined;
+}
+
+function printProblems(problems: readonly ManifestProblem[], terminal: Terminal): void {
   for (const problem of problems.slice(0, maxShownProblems)) terminal.writeError(`${problemLine(problem)}\n`);
   const shown = problems.length > maxShownProblems ? `, of which the first ${maxShownProblems} are shown` : '';
   terminal.writeError(`${formatCount(problems.length, 'problem')}${shown}; nothing was started\n`);
-  return undefined;
 }
 
 /**

@@ -39,6 +39,14 @@ describe('hayate evaluate @e2e', function () {
     assert.doesNotMatch(output, /training data|training on|warning/);
   });
 
+  it('scores the best model with --best @slow', async () => {
+    const settings = [...set('learningRate=0.3', 'validationEverySteps=1'), '--json'];
+    const lines = (await hayate(root, work, 'run', 'labels.yaml', ...settings)).trim().split('\n');
+    const losses = lines.flatMap((line) => JSON.parse(line).metrics?.loss ?? []);
+    assert.ok(Math.min(...losses) < losses.at(-1) - 0.01, String(losses));
+    assertClose((await metricsOf('evaluate', 'labels.yaml', '--best'))['loss'], Math.min(...losses));
+  });
+
   const continued = set('model=job:stage', 'lora={}');
   async function trainAfterAdapter() {
     await metricsOf('run', 'stage.yaml', ...set('model=./base'));

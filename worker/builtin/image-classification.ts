@@ -83,10 +83,7 @@ async function decide(parameters: Parameters, { task, split = 'byClass' }: DataP
   const model = await openImageModel(parameters);
   const known = pretrainedLabels(model.config) ?? [];
   const problemType = 'single_label_classification';
-  // A folder that is evaluated may have only one of the model's classes.
-  const ofModel =
-    onlyEvaluates() && !isParquet(parameters.data) ? ({ problemType, outputs: known } as const) : undefined;
-  const outputs = await planClasses(parameters, known, task ?? ofModel);
+  const outputs = await planClasses(parameters, known, task, onlyEvaluates());
   const content = planOfContent(parameters, model, [(await openImages(parameters, outputs, false)).contentDigest()]);
   return { ...content, task: { problemType, reading: 'class', outputs }, split } satisfies DataPlan;
 }

@@ -18,7 +18,7 @@ import { mapLabels } from '../data/labels/class-labels.ts';
 import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../data/labels/class-names.ts';
 import { fitsHead } from '../data/labels/label-readings.ts';
 import { emptyTable, type LabelTable, labelSizesOf, labelsOf } from '../data/labels/label-table.ts';
-import { namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
+import { evaluatedClasses, namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf } from '../data/opened-inputs.ts';
 import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
 import type { Place } from '../data/results/row-result.ts';
@@ -79,6 +79,7 @@ export async function planClasses(
   parameters: ImageParameters,
   known: string[],
   saved: SavedTask | undefined,
+  onlyEvaluates: boolean,
 ): Promise<string[]> {
   const { data, classes } = parameters;
   if (classes !== undefined) return classes;
@@ -92,10 +93,11 @@ export async function planClasses(
       twins: undefined,
     } as const;
     const request = { ...stated, labels: labelsOf([table], []), where: `column ${labelColumn}`, labelColumn, head };
-    return planTask({ ...request, isCut: false }, saved).outputs;
+    return planTask({ ...request, isCut: false, onlyEvaluates }, saved).outputs;
   }
   requireFolder(data);
   const found = distinctNames(subdirectories(data)).filter((name) => name !== heldOutFolderOf(parameters));
+  if (onlyEvaluates && known.length > 0) return evaluatedClasses(known, found, data);
   if (saved !== undefined && namesAll(saved.outputs, found)) return saved.outputs;
   checkClassFolders(data, found);
   refuseAlikeClasses(found, data, [known]);

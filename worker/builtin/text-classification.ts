@@ -103,6 +103,7 @@ const data = textData<Parameters>({
       written,
       labelColumn: parameters.labelColumn,
       isCut: isCut(parameters),
+      onlyEvaluates: plan.evaluated !== undefined,
     };
     const targetsIn = ({ corpus, name }: TextPart) =>
       targetsOf({ ...common, source: corpus, scores: corpus.scores, name });

@@ -86,6 +86,11 @@ describe('hayate evaluate', () => {
     assert.equal(parametersOf(['--model', 'job:other'])['revision'], undefined);
   });
 
+  it("scores another model on the job's held-out rows, if --data is the job's own", () => {
+    assert.equal(parametersOf(['--model', 'owner/base', '--data', '/jobs/train.csv'])['validationSplit'], 0.1);
+    assert.equal(parametersOf(['--model', 'owner/base', '--data', '/new.csv'])['validationSplit'], undefined);
+  });
+
   it('gives each evaluation on a cluster its own name, and leaves no local path that it has replaced', () => {
     const [job] = evaluations(['-n', 'team', '--data', '/volume/test.csv'], manifest(trained, 'a'.repeat(45)));
     assert.deepEqual(read(JSON.stringify(job!.object)).problems, []);
@@ -108,7 +113,8 @@ describe('hayate evaluate', () => {
   });
 
   it('refuses a job that has not run here, and a program whose data it cannot replace', () => {
-    assert.throws(() => evaluations([], manifest()), /tickets has no model.*npx hayate run.*add --submit/s);
+    assert.throws(() => evaluations([], manifest()), /tickets has not run.*npx hayate run.*add --submit/s);
+    assert.throws(() => evaluations(['--data', 'typo.csv'], manifest()), /--data: .here.typo\.csv does not exist/);
     assert.throws(() => evaluations([], manifest({}, 'own', { module: './own.ts' })), /set training\.steps to 0/);
   });
 });

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { isAbsolute, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { stringify } from 'yaml';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
@@ -30,8 +31,11 @@ export function evaluationsOf(command: Command, jobs: readonly Manifest[], cwd: 
   const model = modelName === undefined ? undefined : { name: modelName, isLocal: isFolder };
   const selected = select(jobs, command.job);
   const generatesName = isForCluster(command) && !command.print;
-  const evaluations = selected.map((job) => evaluationOf(job, { data, model, generatesName }));
-  if (isLocal && model === undefined) for (const job of selected) requireLocalModel(job, command.directory);
+  const evaluations = selected.map((job) => evaluationOf(job, { data, model, isBest: command.best, generatesName }));
+  if (!isLocal) return evaluations;
+  const missing = data.find(({ source: { path }, isLocal }) => isLocal && !/[*?[{]/.test(path) && !existsSync(path));
+  if (missing !== undefined) throw new CommandError('BadInput', `--data: ${missing.source.path} does not exist`);
+  if (model === undefined) for (const job of selected) requireLocalModel(job, command.directory);
   return evaluations;
 }
 
@@ -51,8 +55,11 @@ function select(jobs: readonly Manifest[], wanted: string | undefined): readonly
 
 function requireLocalModel({ file, namespace, name, object }: Manifest, directory: string): void {
   if (isS3Url(object.spec.checkpoint?.directory ?? '') || hasSucceeded(namespace, name, directory)) return;
+  const { directory: checkpoints } = trainingJobSpec.parse(object.spec).checkpoint;
+  const earlier = resolve(directory, 'volume', checkpoints, 'models', namespace, name);
   const lines = [
-    `${name} has no model in ${directory}: it has not run here, or its latest run has not succeeded`,
+    `${name} has not run in ${directory}, or its latest run there has not succeeded`,
+    ...(existsSync(earlier) ? [`  for the model of an earlier run: add --model ${shellQuote(earlier)}`] : []),
     `  to train it here: npx hayate run ${shellQuote(file)}`,
     '  if it has run on a cluster: add --submit',
   ];

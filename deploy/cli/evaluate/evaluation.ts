@@ -18,6 +18,8 @@ export interface EvaluationRequest {
   data: readonly GivenSource[];
   /** Default: the model of the finished job. */
   model?: { name: string; isLocal: boolean } | undefined;
+  /** Whether to take the job's best model instead of its last. */
+  isBest: boolean;
   /** A cluster keeps a finished job, so each evaluation there needs a name of its own. */
   generatesName: boolean;
 }
@@ -53,10 +55,11 @@ export function evaluationOf(job: Manifest, request: EvaluationRequest): Manifes
     throw refusal(`is no built-in fine-tuning job, so its data cannot be replaced; to evaluate it, ${advice}`);
   }
   if (!metadata.name) throw refusal('has generateName; name the job that has finished with --set metadata.name=NAME');
-  const keepsData = request.data.length === 0;
+  // Another model does not know which rows the job has held out, but must be scored on the same rows.
+  const keepsData = request.data.length === 0 || (request.model !== undefined && isSplitData(request.data, given));
   if (keepsData && given['validationSplit'] === 0) throw refusal('has no validation data; name a file with --data');
 
-  const model = request.model?.name ?? `job:${metadata.name}`;
+  const model = request.model?.name ?? `job:${metadata.name}${request.isBest ? '/best' : ''}`;
   const replaced = [...(model === given['model'] ? [] : startParameters), ...(keepsData ? [] : dataParameters)];
   const parameters = {
     ...without(given, [...replaced, ...scheduleParameters]),
@@ -95,9 +98,19 @@ function statedSplit({ validationData, validationSplit = defaultValidationSplit 
   return validationData === undefined ? { validationSplit } : {};
 }
 
+/** Whether `given` names the very sources from which the job has held rows out. */
+function isSplitData(given: readonly GivenSource[], { data, validationData, validationSplit }: Parameters): boolean {
+  const own = sourcesIn(data).map((each) => only(each, ['path']));
+  const named = given.map(({ source }) => source);
+  return validationData === undefined && validationSplit !== 0 && isDeepStrictEqual(named, own);
+}
+
+const sourcesIn = (data: unknown): Parameters[] =>
+  [data].flat().map((each) => (isObject(each) ? each : { path: each }));
+
 /** A new file is read as the job's own sources are, if those agree. One of the job's own sources stays as it is. */
 function dataOf(given: readonly GivenSource[], { data, validationData = [] }: Parameters): unknown {
-  const own = [data, validationData].flat().map((each) => (isObject(each) ? each : { path: each }));
+  const own = [data, validationData].flatMap(sourcesIn);
   const [layout, ...others] = own.map((each) => only(each, layoutFields));
   const shared = others.every((each) => isDeepStrictEqual(each, layout)) ? layout : {};
   const sources = given.map(({ source }) => {

@@ -2,6 +2,7 @@
 import { isAbsolute } from 'node:path';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { type TrainingJob, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { formatInteger, formatMetric } from '@hayate/worker/format.ts';
 import { displayPath, table } from '../format.ts';
 import type { Manifest } from '../manifest.ts';
@@ -64,7 +65,9 @@ function comparisonLines(jobs: readonly ComparedJob[], cwd: string): string[] {
   ];
   const rows = Array.from({ length: jobs.length + 1 }, (_, at) => columns.map((column) => column[at] ?? absent));
   return [
-    metrics.length === 0 ? 'The jobs' : 'The jobs, each at its best validation',
+    metrics.length === 0 || jobs.every(({ spec }) => onlyEvaluates(spec))
+      ? 'The jobs'
+      : 'The jobs, each at its best validation',
     ...table(rows),
     ...(omitted.length === 0 ? [] : [`  They also differ in ${omitted.join(', ')}.`]),
   ];

@@ -26,6 +26,8 @@ export interface LabelRequest {
   labelColumn: string;
   /** Whether `maxRows` cuts any source of the training data. */
   isCut: boolean;
+  /** Whether the job only evaluates, and so has no training data. Default: false. */
+  onlyEvaluates?: boolean;
 }
 
 export interface LabelMapping {
@@ -98,7 +100,8 @@ export function mapLabels(request: LabelRequest): LabelMapping {
 
   // All sources have the same classes, so warn of the classes only with the training data.
   const labels = { found, declared: written.declared.map(nameOf), lists: written.lists };
-  const doubts = request.name.startsWith('training') ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
+  const warnsOfClasses = request.name.startsWith('training') || (request.onlyEvaluates && !usesNames);
+  const doubts = warnsOfClasses ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
   const ownNames = new Set(ownNamedLists.flat());
   const moved = [...renamed].filter(([label]) => ownNames.has(label));
   if (moved.length > 0) {

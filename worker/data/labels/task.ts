@@ -76,9 +76,29 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
       };
     }
     case 'class':
-    case 'set':
-      return { ...problem, outputs: classes ?? classesOfLabels(withItemsOfLists(labels), request) };
+    case 'set': {
+      const items = withItemsOfLists(labels);
+      const keepsHead = request.onlyEvaluates && head.names.length > 1;
+      const derived = () =>
+        keepsHead ? evaluatedClasses(head.names, items.found, request.where) : classesOfLabels(items, request);
+      return { ...problem, outputs: classes ?? derived() };
+    }
   }
+}
+
+/**
+ * Returns the classes of a model that is only evaluated. Labels may be their indices, unless that changes what a label
+ * means: for the classes 1, 2 and 3, one row with 0 would otherwise shift all others.
+ * @throws ProgramError if a label is not a class of the model
+ */
+export function evaluatedClasses(known: string[], found: readonly string[], where: string): string[] {
+  const names = known.map(normalizedLabel);
+  const unknown = withoutNoLabel(found).filter((label) => classNamed(label, names) === undefined);
+  const mayBeIndices = namesAll(known, found);
+  if (unknown.length === 0 || (mayBeIndices && !names.some(isNumber))) return known;
+  const problem = `${where} has ${textOf(unknown)}, but the model has the classes ${textOf(known)}`;
+  const asIndices = mayBeIndices ? `; if the labels count these classes from 0, set ${classesLine(known)}` : '';
+  throw new ProgramError('badData', `${problem}; correct or remove the rows of other classes${asIndices}`);
 }
 
 /** The scores of a label, and its number of rows. */

@@ -1,3 +1,4 @@
+import { dirname } from 'node:path/posix';
 import { z } from 'zod';
 import { type EarlierModelRequest, finishedModel, jobIn } from '../../checkpoint/earlier-model.ts';
 import type { Layout } from '../../checkpoint/format.ts';
@@ -57,6 +58,8 @@ export async function describeFolder(
     const job = jobIn(name);
     if (job === undefined) return await readFolder(await keptFolder(name, resumed));
     if (request === undefined) return { kind: 'invalid', problem: 'only a TrainingJob can name an earlier job' };
+    // An evaluation saves no checkpoint, so it need not find this folder again after the job has run anew.
+    if (!request.exportsModel && job.endsWith('/best')) return await readBestFolder(dirname(job), request);
     const found =
       (await trainedOn(job, request, await resumed?.())) ?? (await finishedModel(job, request, defaultStorage));
     if ('problem' in found) return found;
@@ -69,6 +72,14 @@ export async function describeFolder(
     const isPermanent = ['ENOENT', 'EACCES', 'NoSuchBucket', 'AccessDenied'].includes(codeOf(cause ?? error) ?? '');
     return { kind: isPermanent ? 'missing' : 'unavailable', problem: message };
   }
+}
+
+async function readBestFolder(job: string, request: EarlierModelRequest): Promise<FolderDescription> {
+  const found = await finishedModel(job, request, defaultStorage);
+  if ('problem' in found) return found;
+  const location = joinLocation(found.location, 'best');
+  if ((await defaultStorage.list(location)).length > 0) return await readFolder(location, { jobUid: found.jobUid });
+  return { kind: 'missing', problem: `job ${job} has kept no best model; evaluate its last model instead` };
 }
 
 /** If a stage names the folder of a job's model, finds the model of its checkpoint, which a rerun may have moved. */

@@ -54,7 +54,10 @@ export async function initialize(
   const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
   if (onlyEvaluates && fit.missing.length > 0) {
     const problem = `training.steps is 0, but these weights would be random: ${listNames(fit.missing)}`;
-    throw new ProgramError('badWeights', `${problem}; for a classifier, list the classes of the model in classes`);
+    throw new ProgramError(
+      'badWeights',
+      `${problem}; evaluate a model that was trained for this task and these classes`,
+    );
   }
   const referenced = namesOf(splitFrozen(state.frozen ?? [], (refersToBase && fit.ofBaseModel) || []).referenced);
   const sources = [...fit.sources.values()].filter(({ name }) => !referenced.includes(name));

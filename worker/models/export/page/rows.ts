@@ -17,12 +17,16 @@ function columnsOf(outcome: Outcome): Record<string, string> {
   switch (outcome.kind) {
     case 'class': {
       const { label, prediction, scores } = outcome;
-      return { Label: label, Prediction: prediction, Score: number(scores[prediction]!) };
+      return {
+        Label: label,
+        Prediction: `${prediction === label ? '✓' : '✗'} ${prediction}`,
+        Confidence: number(scores[prediction]!),
+      };
     }
     case 'labels':
       return { Label: outcome.label.join(', '), Prediction: outcome.prediction.join(', ') };
     case 'binary':
-      return { Label: number(outcome.label), Score: number(outcome.score) };
+      return { Label: number(outcome.label), Probability: number(outcome.score) };
     case 'regression':
       return { Label: numbers(outcome.label), Prediction: numbers(outcome.prediction) };
     case 'pair':
@@ -44,7 +48,7 @@ function textsHtml(texts: Readonly<Record<string, string>>): string {
   const entries = Object.entries(texts);
   const paragraphs = entries.map(([title, text]) => {
     const heading = entries.length > 1 ? `<b>${escapeHtml(title)}</b> ` : '';
-    return `<p>${heading}<bdi>${escapeHtml(text.trim())}</bdi></p>`;
+    return `<p>${heading}<bdi>${escapeHtml(text.trim()) || '<i>empty</i>'}</bdi></p>`;
   });
   return `<td class="text">${paragraphs.join('')}</td>`;
 }
@@ -67,7 +71,12 @@ export function classesHtml({ classes }: RowSummary): string {
   const rows = classes
     .slice(0, maxClasses)
     .map(({ name, rows: count, precision, recall, f1Score }) =>
-      row(name, [formatInteger(count), ...[precision, recall, f1Score].map((each) => formatPercent(each))].map(cell)),
+      row(
+        name,
+        [formatInteger(count), formatPercent(precision), formatPercent(recall), formatMetric('f1Score', f1Score)].map(
+          cell,
+        ),
+      ),
     );
   const cut = classes.length > maxClasses ? `; ${maxClasses} of ${formatInteger(classes.length)} classes` : '';
   const titles = ['Class', 'Rows', 'Precision', 'Recall', 'F1 score'];
