@@ -27,7 +27,8 @@ function unevenTask(count: number, medians: [number] | [number, number], sigma: 
     }),
   );
   const task = classTask(texts!, seconds ?? [], classes);
-  return seconds ? task : { ...task, parameters: {} };
+  // The type lets a cross-encoder, which has one output, get a new head.
+  return { ...task, parameters: { ...(seconds && task.parameters), problemType: task.problemType } };
 }
 
 const uneven = (model: string, globalBatchSize: number, task: HeadTask, randomConfig?: object): Job => ({
