@@ -100,7 +100,11 @@ for (const release of releases)
       const moved =
         /^lora: warning: .*, but (training\.parameters\.(model|data|validationData) has changed[;.] )+The job/;
       const warnings = output.split('\n').filter((line) => line.includes(': warning: ') && !moved.test(line));
-      assert.deepEqual(warnings, []);
+      // These two jobs validate on rows that their training cannot predict, so their saved best step stays 0.
+      assert.deepEqual(warnings.map((line) => line.replace(/: no validation had .*/, '')).sort(), [
+        'lora: warning: training did not help',
+        'plain: warning: training did not help',
+      ]);
       const trainedSteps = globSync(volume('*/1/result.json')).map((file) => readJson(file).final.trained.steps);
       assert.deepEqual(trainedSteps, Array(names.length).fill(finalStep - savedStep));
       for (const name of names) {

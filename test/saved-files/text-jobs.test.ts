@@ -54,13 +54,14 @@ describe('A text job that was saved in its middle', () => {
       );
     });
 
-  /** Evaluates a saved adapter on the data that it has trained on. */
+  /** Evaluates a saved adapter on a copy of its training data, which only the adapter's own record can recognize. */
   function evaluate(saved: string): Promise<string> {
     const folder = path.join(work, 'adapter');
     cpSync(path.join(import.meta.dirname, saved), folder, { recursive: true });
     for (const file of globSync(path.join(folder, '**/adapter_config.json')))
       writeFileSync(file, JSON.stringify({ ...readJson(file), base_model_name_or_path: path.join(work, 'base') }));
-    return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', '--data', 'pairs.jsonl');
+    cpSync(path.join(work, 'pairs.jsonl'), path.join(work, 'copy.jsonl'));
+    return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', '--data', 'copy.jsonl');
   }
 
   it('is evaluated on the rows that it has held out, with the reference of its training', async () => {

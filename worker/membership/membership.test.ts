@@ -211,8 +211,8 @@ describe('membership over gRPC', () => {
   });
 
   it('identifies the failed rank for peers that only see an anonymous NCCL error', async () => {
-    const { coordinator } = await listen({ heartbeatTimeoutMs: 400 });
-    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { heartbeatTimeoutMs: 400 }));
+    const { coordinator } = await listen();
+    const members = group(coordinator);
     await start(members);
     const survivors = [0, 1].map((rank) =>
       members[rank]!.member.abort({ class: 'peerLost', message: 'NCCL lost a peer' }, 1000),
@@ -225,8 +225,8 @@ describe('membership over gRPC', () => {
   });
 
   it('blames no rank if NCCL fails while all ranks are live', async () => {
-    const { coordinator } = await listen({ heartbeatTimeoutMs: 200 });
-    const members = Array.from({ length: 3 }, (_, rank) => member(coordinator, rank, { heartbeatTimeoutMs: 200 }));
+    const { coordinator } = await listen();
+    const members = group(coordinator);
     await start(members);
     const own = await members[1]!.member.abort({ class: 'peerLost', message: 'NCCL lost a peer' }, 1000);
     const other = await rejection(members[2]!.member.done({ step: 5, weightsDigest: 'w' }));
