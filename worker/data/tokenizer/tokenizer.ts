@@ -1,4 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
+import type * as tokenizers from '@huggingface/tokenizers';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
@@ -195,11 +196,7 @@ const anyOf = (texts: readonly string[]) =>
   texts.map((text) => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')).join('|');
 
 /** Throws if the JSON is no tokenizer. */
-function createTokenizer(
-  library: typeof import('@huggingface/tokenizers'),
-  text: string,
-  config: TokenizerConfig | undefined,
-) {
+function createTokenizer(library: typeof tokenizers, text: string, config: TokenizerConfig | undefined) {
   const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
   checkSizes(given);
   const json = config === undefined ? given : configured(given, config);

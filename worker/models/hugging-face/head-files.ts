@@ -62,7 +62,7 @@ export function withPadding(files: PackedFiles, padToken: string): PackedFiles {
 /** `CrossEncoder` applies any chat template that it finds, although a classifier of texts was trained without it. */
 export function withoutChatTemplate(files: PackedFiles): PackedFiles {
   const others = Object.fromEntries(Object.entries(files).filter(([name]) => !name.includes('chat_template')));
-  const hasTemplate = tokenizerConfig in files && unpacked(files[tokenizerConfig]!).includes('"chat_template"');
+  const hasTemplate = tokenizerConfig in files && unpacked(files[tokenizerConfig]).includes('"chat_template"');
   return hasTemplate ? edited(others, [tokenizerConfig], (each) => ({ ...each, chat_template: undefined })) : others;
 }
 
