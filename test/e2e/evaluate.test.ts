@@ -39,6 +39,26 @@ describe('hayate evaluate @e2e', function () {
     assert.doesNotMatch(output, /training data|training on|warning/);
   });
 
+  it('reads labels as indices if its training has, although they are also names of classes', async () => {
+    const write = (file: string, labels: number[]) =>
+      writeFileSync(
+        path.join(work, file),
+        labels.map((label, at) => JSON.stringify({ text: 'sail'.repeat(1 + (at % 7)) + at, label })).join('\n'),
+      );
+    write(
+      'stars.jsonl',
+      Array.from({ length: 30 }, (_, at) => at % 3),
+    );
+    write('test.jsonl', [1, 2, 2]);
+    const stars = set('data=./stars.jsonl', 'classes=["1","2","3"]');
+    await metricsOf('run', 'labels.yaml', ...stars);
+    const output = await hayate(root, work, 'evaluate', 'labels.yaml', ...stars, '--data', 'test.jsonl');
+    const rows = readFileSync(path.join(work, /^ {2}rows +(\S+)/m.exec(output)![1]!), 'utf8')
+      .trim()
+      .split('\n');
+    assert.deepEqual(rows.map((row) => JSON.parse(row).label).sort(), ['2', '3', '3']);
+  });
+
   it('scores the best model with --best @slow', async () => {
     const settings = [...set('learningRate=0.3', 'validationEverySteps=1'), '--json'];
     const lines = (await hayate(root, work, 'run', 'labels.yaml', ...settings)).trim().split('\n');

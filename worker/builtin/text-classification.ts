@@ -71,6 +71,7 @@ const data = textData<Parameters>({
       problemType: config['problem_type'],
       hasBias: !isDecoder,
       scale: internalsOf(model).scoreScale,
+      numericLabels: internalsOf(model).lineage.numericLabels,
     };
     const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
     const request = {

@@ -170,7 +170,12 @@ export interface Lineage {
   lowestTrainedHash?: number | undefined;
   /** The same boundary for each source that a stage has trained on, by the digest of its rows. */
   trainedData?: Readonly<Record<string, number>> | undefined;
+  numericLabels?: NumericLabels | undefined;
 }
+
+/** What a classifier's training labels were, if its classes are numbers too. A label such as 1 can then be either. */
+export const numericLabelsSchema = z.enum(['names', 'indices']);
+export type NumericLabels = z.output<typeof numericLabelsSchema>;
 
 export const lineageKey = '_hayate';
 
@@ -185,6 +190,7 @@ const lineageSchema = z.object({
     .catch(undefined),
   lowestTrainedHash: z.number().optional().catch(undefined),
   trainedData: z.record(z.string(), z.number()).optional().catch(undefined),
+  numericLabels: numericLabelsSchema.optional().catch(undefined),
 });
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>

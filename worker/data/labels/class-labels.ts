@@ -137,7 +137,7 @@ function renamedClasses(lists: readonly ClassList[], classes: readonly string[])
  * @param listsIndices whether a file of the source lists its classes as indices
  */
 function doubtsAboutClasses(
-  { classes, areClassesGiven, isCut }: LabelRequest,
+  { classes, areClassesGiven, isCut, onlyEvaluates }: LabelRequest,
   { found, declared, lists }: LabelRequest['written'],
   listsIndices: boolean,
 ): string[] {
@@ -157,10 +157,12 @@ function doubtsAboutClasses(
     return doubts;
   }
   if (usesIndices) {
-    const assumption = `the labels have no names, so those of the base model are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
-    doubts.push(
-      `${assumption}${classes.length > 2 ? ', and so on' : ''}; set classes to the names in the order of your labels`,
-    );
+    // An evaluation keeps the model's head, so it cannot have the classes in another order.
+    const [model, advice] = onlyEvaluates
+      ? ['model', 'if your labels count in another order, replace them with the names']
+      : ['base model', 'set classes to the names in the order of your labels'];
+    const assumption = `the labels have no names, so those of the ${model} are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
+    doubts.push(`${assumption}${classes.length > 2 ? ', and so on' : ''}; ${advice}`);
   }
   if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
     doubts.push('-1 is trained as a class; set classes, without it if it means no label');

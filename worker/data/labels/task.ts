@@ -1,6 +1,6 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../../format.ts';
-import type { ScoreScale } from '../../program/pretrained.ts';
+import type { NumericLabels, ScoreScale } from '../../program/pretrained.ts';
 import { areIndices, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';
 import { classesLine, classNamed, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
 import { fitsHead, type Head, type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
@@ -12,6 +12,7 @@ export interface Task extends Problem {
   outputs: string[];
   /** How the rows name each output. Default: by the output's own name. */
   spellings?: string[] | undefined;
+  numericLabels?: NumericLabels | undefined;
   /** Set for a regression whose head learns standardized scores. */
   scale?: ScoreScale | undefined;
   /** Set if the base model's head has learned scores of another size. */
@@ -30,7 +31,7 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
   /** The label of each training row as a number, or NaN. Default: no label is a number. */
   scores?: readonly Float32Array[];
   /** `scale` is set if an earlier job has trained the head on standardized scores. */
-  head: Head & { hasBias: boolean; scale?: ScoreScale | undefined };
+  head: Head & { hasBias: boolean; scale?: ScoreScale | undefined; numericLabels?: NumericLabels | undefined };
   /** Whether the job trains no step, and so must keep the head. Default: false. */
   onlyEvaluates?: boolean;
   /** Whether `maxRows` cuts any source of the training data. */
@@ -79,11 +80,40 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
     case 'set': {
       const items = withItemsOfLists(labels);
       const keepsHead = request.onlyEvaluates && head.names.length > 1;
+      const isRecorded = keepsHead && head.numericLabels !== undefined && labels.declared.length === 0;
+      if (isRecorded) return { ...problem, outputs: classes ?? head.names, ...asInTraining(items.found, request) };
       const derived = () =>
         keepsHead ? evaluatedClasses(head.names, items.found, request.where) : classesOfLabels(items, request);
-      return { ...problem, outputs: classes ?? derived() };
+      const outputs = classes ?? derived();
+      return { ...problem, outputs, ...numericLabelsOf(outputs, items) };
     }
   }
+}
+
+/** Only classes such as 1, 2 and 3 need this record. A Parquet file that names its classes leaves no doubt. */
+function numericLabelsOf(classes: readonly string[], { found, declared }: Labels): Pick<Task, 'numericLabels'> {
+  const names = classes.map(normalizedLabel);
+  const hasTwoMeanings = indicesOf(names).some((index, at) => names[at] !== index && names.includes(index));
+  if (!hasTwoMeanings || declared.length > 0) return {};
+  return { numericLabels: unknownLabels(names, found).length === 0 ? 'names' : 'indices' };
+}
+
+/**
+ * Reads the labels of an evaluation as the model's training has read its own, because the rows of a test file may fit
+ * both meanings.
+ * @throws ProgramError if a label is written in another way
+ */
+function asInTraining(found: readonly string[], { head, where }: TaskRequest): Pick<Task, 'spellings'> {
+  const spellings = head.numericLabels === 'indices' ? indicesOf(head.names) : head.names;
+  const unknown = unknownLabels(spellings, found);
+  if (unknown.length === 0) return { spellings };
+  const problem = `${where} has ${textOf(unknown)}, but the model has trained on the labels ${textOf(spellings)}`;
+  throw new ProgramError('badData', `${problem}; write the labels in that way, and remove the rows of other classes`);
+}
+
+function unknownLabels(classes: readonly string[], found: readonly string[]): string[] {
+  const names = classes.map(normalizedLabel);
+  return withoutNoLabel(found).filter((label) => classNamed(label, names) === undefined);
 }
 
 /**
@@ -93,12 +123,13 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
  */
 export function evaluatedClasses(known: string[], found: readonly string[], where: string): string[] {
   const names = known.map(normalizedLabel);
-  const unknown = withoutNoLabel(found).filter((label) => classNamed(label, names) === undefined);
+  const unknown = unknownLabels(known, found);
   const mayBeIndices = namesAll(known, found);
   if (unknown.length === 0 || (mayBeIndices && !names.some(isNumber))) return known;
   const problem = `${where} has ${textOf(unknown)}, but the model has the classes ${textOf(known)}`;
   const asIndices = mayBeIndices ? `; if the labels count these classes from 0, set ${classesLine(known)}` : '';
-  throw new ProgramError('badData', `${problem}; correct or remove the rows of other classes${asIndices}`);
+  const advice = 'write each label as one of these names, and remove the rows of other classes';
+  throw new ProgramError('badData', `${problem}; ${advice}${asIndices}`);
 }
 
 /** The scores of a label, and its number of rows. */
@@ -146,9 +177,7 @@ function scaleOf(
 
 /** Whether each label is the name of a class, or else each is the index of one. */
 export function namesAll(classes: readonly string[], found: readonly string[]): boolean {
-  const labels = withoutNoLabel(found);
-  const hasAll = (names: string[]) => labels.every((label) => classNamed(label, names) !== undefined);
-  return hasAll(classes.map(normalizedLabel)) || hasAll(indicesOf(classes));
+  return [classes, indicesOf(classes)].some((names) => unknownLabels(names, found).length === 0);
 }
 
 /** Datasets such as SNLI have a few rows with the label -1. Many such rows may be a class, as in -1, 0 and 1. */

@@ -29,7 +29,11 @@ describe('the rows of an evaluation', () => {
   });
 
   it('follow a stated split, or validationData', () => {
-    assert.deepEqual(planEvaluatedRows({ validationSplit: 5 }, ['new'], record), { uses: ['heldOut'], size: 5 });
+    assert.deepEqual(planEvaluatedRows({ validationSplit: 5 }, ['new'], record), {
+      uses: ['heldOut'],
+      size: 5,
+      note: 'only the rows that a validationSplit of 5 holds out are scored',
+    });
     assert.deepEqual(planEvaluatedRows({ validationData: 'v' }, ['new', 'whole'], record).uses, ['unused', 'trained']);
   });
 

@@ -47,7 +47,10 @@ export function planEvaluatedRows(
   digests: readonly string[],
   { trainedData, lowestTrainedHash }: TrainingRecord,
 ): EvaluatedRows {
-  if (validationSplit !== undefined) return { uses: digests.map(() => 'heldOut'), size: validationSplit };
+  if (validationSplit !== undefined) {
+    const note = `only the rows that a validationSplit of ${validationSplit} holds out are scored`;
+    return { uses: digests.map(() => 'heldOut'), size: validationSplit, note };
+  }
   const boundaries = digests.map((digest) => trainedData?.[digest]);
   if (validationData !== undefined)
     return { uses: boundaries.map((boundary) => (boundary === undefined ? 'unused' : 'trained')), size: 0 };

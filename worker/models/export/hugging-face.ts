@@ -190,6 +190,7 @@ function withLineage(config: PretrainedInfo['config'], given: Lineage, { history
     ...given,
     lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained),
     trainedData: withTrainedData(lineageOf(config).trainedData, digests, history?.lowestTrainedHash),
+    numericLabels: identity?.dataPlan?.task?.numericLabels,
   };
   const isEmpty = Object.values(lineage).every((value) => value === undefined);
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
