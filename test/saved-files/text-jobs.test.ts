@@ -9,7 +9,8 @@ import { fixtures, hayate } from './saved-jobs.ts';
  * Release 0.8.0 ran the jobs in text-jobs/ on WebAssembly, with fixtures/jobs/base. Each has its checkpoint of step 3,
  * and the model that it exported after step 6. `stage` starts from `chats`, and both also have their result. Commit
  * 5fc7cf66 ran two of them into data-plan/, where `prices` has a scaled head. Commit 29aafc62 exported
- * evaluated/dpo, whose job had continued an adapter. Never edit these files.
+ * evaluated/dpo, whose job had continued an adapter. Commit 8d665a6c exported evaluated/stars, which has learned the
+ * classes 1, 2 and 3 from the labels 0, 1 and 2. Never edit these files.
  */
 const root = path.resolve(import.meta.dirname, '../..');
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
@@ -54,18 +55,32 @@ describe('A text job that was saved in its middle', () => {
       );
     });
 
-  /** Evaluates a saved adapter on a copy of its training data, which only the adapter's own record can recognize. */
-  function evaluate(saved: string): Promise<string> {
+  function restoreAdapter(saved: string): void {
     const folder = path.join(work, 'adapter');
     cpSync(path.join(import.meta.dirname, saved), folder, { recursive: true });
     for (const file of globSync(path.join(folder, '**/adapter_config.json')))
       writeFileSync(file, JSON.stringify({ ...readJson(file), base_model_name_or_path: path.join(work, 'base') }));
+  }
+
+  /** Evaluates a saved adapter on a copy of its training data, which only the adapter's own record can recognize. */
+  function evaluate(saved: string): Promise<string> {
+    restoreAdapter(saved);
     cpSync(path.join(work, 'pairs.jsonl'), path.join(work, 'copy.jsonl'));
     return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', '--data', 'copy.jsonl');
   }
 
   it('is evaluated on the rows that it has held out, with the reference of its training', async () => {
     assert.match(await evaluate('evaluated/dpo'), /loss 0\.681, rewardAccuracy 75\.0 %, rewardMargin 0\.0239/);
+  });
+
+  it('is evaluated with labels that are indices, if it has trained on such labels', async () => {
+    restoreAdapter('evaluated/stars');
+    writeFileSync(path.join(work, 'stars.csv'), 'text,label\nsail,1\nmast,2\nkeel,2\n');
+    const output = await hayate(root, work, 'evaluate', 'labels.yaml', '--model', 'adapter', '--data', 'stars.csv');
+    const rows = readFileSync(path.join(work, /^ {2}rows +(\S+)/m.exec(output)![1]!), 'utf8')
+      .trim()
+      .split('\n');
+    assert.deepEqual(rows.map((row) => JSON.parse(row).label).sort(), ['2', '3', '3']);
   });
 
   it('is evaluated on all rows, with warnings, if release 0.8.0 has exported it @slow', async () => {
