@@ -26,7 +26,8 @@ def metrics_of(rows):
     if "scores" not in rows:
         error = (rows.label - rows.prediction).abs().mean()
         return found | {"meanAbsoluteError": error, "pearsonCorrelation": rows.label.corr(rows.prediction)}
-    actual, predicted = (pd.get_dummies(rows[name].explode()).groupby(level=0).any() for name in ("label", "prediction"))
+    columns = (rows["label"], rows["prediction"])
+    actual, predicted = (pd.get_dummies(column.explode()).groupby(level=0).any() for column in columns)
     actual, predicted = actual.align(predicted, fill_value=False)
     return found | {
         "accuracy": (rows.label == rows.prediction).mean(),
