@@ -229,18 +229,25 @@ describe('Planner', function () {
     assert.ok(split.extraBytes < 0.3 * whole.extraBytes);
   });
 
-  it('estimates the attention of a CPU as XLA compiles it @native', async () => {
-    const config = { model_type: 'llama', num_hidden_layers: 1, hidden_size: 8, intermediate_size: 8, vocab_size: 8 };
-    const model: TrainingProgram['model'] = (tf) =>
-      fromConfig({ ...config, num_attention_heads: 2 }).build(tf, { sequenceLength: 256 });
-    const llama = { ...program, model, loss: 'sparseSoftmaxCrossEntropy' } as const;
-    const engine = await openTestEngine('xla');
-    const alone = { ranks: { worldSize: 1 }, singleRank: true };
-    const compiled = peakBytes(await plan(alone, targetOf(engine), llama));
-    const estimated = peakBytes(await plan(alone, estimatedTarget(engine.compiler!.settings, true), llama));
-    engine.dispose();
-    assert.ok(estimated >= compiled && estimated < 1.25 * compiled, `${estimated} for ${compiled}`);
-  });
+  for (const depth of [1, 3])
+    it(`estimates the attention of a CPU as XLA compiles it, at depth ${depth} @native`, async () => {
+      const config = {
+        model_type: 'llama',
+        num_hidden_layers: depth,
+        hidden_size: 8,
+        intermediate_size: 8,
+        vocab_size: 8,
+      };
+      const model: TrainingProgram['model'] = (tf) =>
+        fromConfig({ ...config, num_attention_heads: 2 }).build(tf, { sequenceLength: 256 });
+      const llama = { ...program, model, loss: 'sparseSoftmaxCrossEntropy' } as const;
+      const engine = await openTestEngine('xla');
+      const alone = { ranks: { worldSize: 1 }, singleRank: true };
+      const compiled = peakBytes(await plan(alone, targetOf(engine), llama));
+      const estimated = peakBytes(await plan(alone, estimatedTarget(engine.compiler!.settings, true), llama));
+      engine.dispose();
+      assert.ok(estimated >= compiled && estimated < 1.25 * compiled, `${estimated} for ${compiled}`);
+    });
 
   describe('with a pool', () => {
     const fixed = { batchSize: 16_384, forwardSegments: layers, sharding: 'None' } as const;

@@ -136,8 +136,11 @@ export function estimateSegmentBytes(
         read(id, stage);
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
-      if (isAttention(call))
-        for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
+      if (isAttention(call)) {
+        const { kept, ...temporaries } = attentionBytes(call, typeOf, gpu);
+        for (const bytes of Object.values(temporaries)) allocate(bytes, stage);
+        copyOperand(`scores of ${String(call.inputs['q'])}`, kept, stage);
+      }
       const chunked = chunkedAttrsOf(call);
       if (chunked) allocate(loopBytes(chunked, gpu), stage);
       if (call.kernel === 'Fp8MatMul') allocateCodes(call, stage);
@@ -179,7 +182,10 @@ function softCapsOfLogits(calls: readonly Call[]): Call[] {
 
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
 
-/** Estimates the temporaries of an attention kernel or its gradient: cuDNN's workspace and the score matrices. */
+/**
+ * Estimates the temporaries of an attention kernel or its gradient: cuDNN's workspace and the score matrices. The
+ * `kept` bytes are shared with the other of the two kernels, if one segment has both.
+ */
 function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget | undefined) {
   const shapes = mapInputs(call, typeOf) as AttentionShapes;
   const [batch, queries, heads] = shapes.q.shape as Axes;
@@ -188,12 +194,18 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   const isGradient = call.kernel === 'AttentionGrad';
   const samplesAtOnce = gpu === undefined && attendsBySample(shapes) ? 1 : batch;
   // Without cuDNN, the scores and probabilities are stored in float32. The backward pass also stores their gradients.
-  if (choice?.kernel !== 'cudnn')
-    return { workspace: 0, scores: (isGradient ? 16 : 8) * samplesAtOnce * heads * queries * keys };
+  if (choice?.kernel !== 'cudnn') {
+    const matrixBytes = elementBytes.f32 * samplesAtOnce * heads * queries * keys;
+    if (gpu) return { workspace: 0, scores: (isGradient ? 4 : 2) * matrixBytes, kept: 0 };
+    // A CPU needs one gradient at a time. Outside of a loop, it reuses the scores of the forward pass.
+    const kept = samplesAtOnce === batch ? matrixBytes : 0;
+    return { workspace: 0, scores: (isGradient ? 3 : 2) * matrixBytes - kept, kept };
+  }
   const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
   return {
     workspace: isGradient ? cudnnWorkspaceBytes(shapes, documentsPerSample) : 0,
     scores: choice.masking === 'bias' ? 2 * batch * queries * keys : 0,
+    kept: 0,
   };
 }
 
