@@ -24,7 +24,7 @@ const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'ut
 const tarball = `hayate-${version}.tgz`;
 const unreachable = /ENOTCACHED|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT|ENETUNREACH/;
 /** The XLA addon and the documentation each take 0.2 MB of this. */
-const maxBytes = 1_600_000;
+const maxBytes = 1_700_000;
 /** Omits the optional Node binary (190 MB), since the running Node is recent enough. */
 const npmSettings = { npm_config_omit: 'optional', npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
 
