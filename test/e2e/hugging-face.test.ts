@@ -41,7 +41,7 @@ describe('the SmolLM2 example', function () {
     assert.ok(page.includes(` to ${Number(loss.toPrecision(3))}; validation`), 'the loss is that of both workers');
     assert.match(page, /Learning rate.*Tokens per second/s);
     const [privatePage] = globSync('.hayate/volume/checkpoints/*/report.html', { cwd: directory });
-    assert.match(read(privatePage!), /Before training.*After step \d+/);
+    assert.match(read(privatePage!), /Before training.*After step \d+/s);
     assert.doesNotMatch(page, /Before training/);
     assert.match(page, /base model<.dt><dd>\w+.SmolLM2-135M at commit \w{40}<.*commands.jsonl<.*peak: 0\.00/s);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
