@@ -97,7 +97,7 @@ export async function planClasses(
   }
   requireFolder(data);
   const found = distinctNames(subdirectories(data)).filter((name) => name !== heldOutFolderOf(parameters));
-  if (onlyEvaluates && known.length > 0) return evaluatedClasses(known, found, data);
+  if (onlyEvaluates && known.length > 0) return evaluatedClasses(known, { found, declared: [] }, data);
   if (saved !== undefined && namesAll(saved.outputs, found)) return saved.outputs;
   checkClassFolders(data, found);
   refuseAlikeClasses(found, data, [known]);

@@ -93,7 +93,7 @@ const data = textData<Parameters>({
     return task;
   },
   async samples(parameters, plan, text, split) {
-    const { outputs, spellings: classes = outputs, problemType, reading } = plan.task as Task;
+    const { outputs, spellings: classes = outputs, problemType, reading, numericLabels } = plan.task as Task;
     const written = withItemsOfLists(labelsOfSources(text.sources));
     const areClassesGiven = parameters.classes !== undefined;
     const common = {
@@ -105,6 +105,7 @@ const data = textData<Parameters>({
       labelColumn: parameters.labelColumn,
       isCut: isCut(parameters),
       onlyEvaluates: plan.evaluated !== undefined,
+      numericLabels,
     };
     const targetsIn = ({ corpus, name }: TextPart) =>
       targetsOf({ ...common, source: corpus, scores: corpus.scores, name });

@@ -1,5 +1,6 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { classNamed, normalizedLabel } from './class-names.ts';
+import type { NumericLabels } from '../../program/pretrained.ts';
+import { classesLine, classNamed, normalizedLabel } from './class-names.ts';
 import { isNumber, type Labels, type LabelTable } from './label-table.ts';
 
 /** The label of unlabelled rows in GLUE, SNLI and IMDB. In other datasets, -1 can be a real class. */
@@ -28,6 +29,8 @@ export interface LabelRequest {
   isCut: boolean;
   /** Whether the job only evaluates, and so has no training data. Default: false. */
   onlyEvaluates?: boolean;
+  /** The task's decision, if it has one. */
+  numericLabels?: NumericLabels | undefined;
 }
 
 export interface LabelMapping {
@@ -52,7 +55,8 @@ type ClassList = readonly string[];
  *    same position. See {@link renamedClasses}. A list with a name that still matches no class is refused.
  * 4. If all labels are now names of classes, each label is the class of its name. Otherwise all labels are indices into
  *    `classes`. The training data decides this for all sources. But if `classes` is given and has no number, each
- *    source decides for itself, because a name cannot then be mistaken for an index.
+ *    source decides for itself, because a name cannot then be mistaken for an index. `numericLabels` replaces this
+ *    rule, and a file with a list then always has names.
  * 5. The label -1 drops its rows, if a file lists the classes or if every class has another label. Otherwise -1 might
  *    stand for the missing class.
  * 6. Any other label is refused.
@@ -60,7 +64,7 @@ type ClassList = readonly string[];
  * @throws ProgramError if a list or a label is refused
  */
 export function mapLabels(request: LabelRequest): LabelMapping {
-  const { classes, areClassesGiven, source, written } = request;
+  const { classes, areClassesGiven, source, written, numericLabels } = request;
   const names = classes.map(normalizedLabel);
   const byName = positionsOf(names);
   const byIndex = positionsOf(indicesOf(classes));
@@ -86,7 +90,9 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const found = written.found.map(nameOf);
   const decidesForItself = areClassesGiven && !names.some(isNumber);
   const deciding = decidesForItself ? source.labels.filter((label) => !numbered.has(label)).map(nameOf) : found;
-  const usesNames = withoutNoLabel(deciding).every((label) => byName.has(label));
+  const usesNames = numericLabels
+    ? numericLabels === 'names' || source.classLists.length > 0
+    : withoutNoLabel(deciding).every((label) => byName.has(label));
   const values = usesNames ? byName : byIndex;
   const hasAllClasses = source.classLists.length > 0 || withoutNoLabel(found).length >= classes.length;
   const classOf = source.labels.map((writtenLabel) => {
@@ -94,13 +100,17 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     const label = nameOf(writtenLabel);
     if (values.has(label)) return values.get(label)!;
     if (label === noLabel && hasAllClasses) return -1;
-    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf([...values.keys()])}`;
-    throw new ProgramError('badData', `${problem}; correct it, or list all classes in classes`);
+    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf(usesNames ? names : indicesOf(classes))}`;
+    const advice = request.onlyEvaluates
+      ? evaluationAdvice(classes, source.classLists.flat())
+      : 'correct it, or list all classes in classes';
+    throw new ProgramError('badData', `${problem}; ${advice}`);
   });
 
   // All sources have the same classes, so warn of the classes only with the training data.
   const labels = { found, declared: written.declared.map(nameOf), lists: written.lists };
-  const warnsOfClasses = request.name.startsWith('training') || (request.onlyEvaluates && !usesNames);
+  const assumesIndices = request.onlyEvaluates && !usesNames && numericLabels === undefined;
+  const warnsOfClasses = request.name.startsWith('training') || assumesIndices;
   const doubts = warnsOfClasses ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
   const ownNames = new Set(ownNamedLists.flat());
   const moved = [...renamed].filter(([label]) => ownNames.has(label));
@@ -115,6 +125,16 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     doubts.push(`${problem}; if the labels count as in that file, set classes to ${textOf(reordered)}`);
   }
   return { classOf, doubts };
+}
+
+/**
+ * What to do about a label that an evaluated model lacks.
+ * @param declared the classes that Parquet files name
+ */
+export function evaluationAdvice(classes: readonly string[], declared: readonly string[]): string {
+  const advice = 'write each label as one of these, and remove the rows of other classes';
+  if (declared.length !== classes.length) return advice;
+  return `${advice}; if the file names the same classes in the same order, set ${classesLine(classes)}`;
 }
 
 /**
@@ -137,13 +157,14 @@ function renamedClasses(lists: readonly ClassList[], classes: readonly string[])
  * @param listsIndices whether a file of the source lists its classes as indices
  */
 function doubtsAboutClasses(
-  { classes, areClassesGiven, isCut, onlyEvaluates }: LabelRequest,
+  { classes, areClassesGiven, isCut, onlyEvaluates, numericLabels }: LabelRequest,
   { found, declared, lists }: LabelRequest['written'],
   listsIndices: boolean,
 ): string[] {
   const names = classes.map(normalizedLabel);
   const labelled = withoutNoLabel(found);
-  const usesIndices = !new Set(labelled).isSubsetOf(new Set(names));
+  const usesIndices =
+    (numericLabels === 'indices' && declared.length === 0) || !new Set(labelled).isSubsetOf(new Set(names));
   const present = new Set(found);
   const firstClass = `0 is ${textOf(classes[0])}`;
   const doubts: string[] = [];

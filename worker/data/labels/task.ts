@@ -1,7 +1,8 @@
+import { isDeepStrictEqual } from 'node:util';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../../format.ts';
 import type { NumericLabels, ScoreScale } from '../../program/pretrained.ts';
-import { areIndices, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';
+import { areIndices, evaluationAdvice, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';
 import { classesLine, classNamed, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
 import { fitsHead, type Head, type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
 import { isNumber, itemsOf, type Labels, maxClasses, withItemsOfLists } from './label-table.ts';
@@ -79,36 +80,32 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
     case 'class':
     case 'set': {
       const items = withItemsOfLists(labels);
-      const keepsHead = request.onlyEvaluates && head.names.length > 1;
-      const isRecorded = keepsHead && head.numericLabels !== undefined && labels.declared.length === 0;
-      if (isRecorded) return { ...problem, outputs: classes ?? head.names, ...asInTraining(items.found, request) };
-      const derived = () =>
-        keepsHead ? evaluatedClasses(head.names, items.found, request.where) : classesOfLabels(items, request);
-      const outputs = classes ?? derived();
-      return { ...problem, outputs, ...numericLabelsOf(outputs, items) };
+      if (request.onlyEvaluates && head.names.length > 1) {
+        const { names, numericLabels } = head;
+        const outputs = classes ?? (numericLabels ? names : evaluatedClasses(names, items, request.where));
+        return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
+      }
+      const outputs = classes ?? classesOfLabels(items, request);
+      const numericLabels = numericLabelsOf(outputs, items, head);
+      return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
     }
   }
 }
 
-/** Only classes such as 1, 2 and 3 need this record. A Parquet file that names its classes leaves no doubt. */
-function numericLabelsOf(classes: readonly string[], { found, declared }: Labels): Pick<Task, 'numericLabels'> {
-  const names = classes.map(normalizedLabel);
-  const hasTwoMeanings = indicesOf(names).some((index, at) => names[at] !== index && names.includes(index));
-  if (!hasTwoMeanings || declared.length > 0) return {};
-  return { numericLabels: unknownLabels(names, found).length === 0 ? 'names' : 'indices' };
-}
-
 /**
- * Reads the labels of an evaluation as the model's training has read its own, because the rows of a test file may fit
- * both meanings.
- * @throws ProgramError if a label is written in another way
+ * Decides whether labels are names or indices, for classes such as 1, 2 and 3. If the labels fit both meanings, they
+ * keep the one with which the head was trained.
  */
-function asInTraining(found: readonly string[], { head, where }: TaskRequest): Pick<Task, 'spellings'> {
-  const spellings = head.numericLabels === 'indices' ? indicesOf(head.names) : head.names;
-  const unknown = unknownLabels(spellings, found);
-  if (unknown.length === 0) return { spellings };
-  const problem = `${where} has ${textOf(unknown)}, but the model has trained on the labels ${textOf(spellings)}`;
-  throw new ProgramError('badData', `${problem}; write the labels in that way, and remove the rows of other classes`);
+function numericLabelsOf(classes: readonly string[], labels: Labels, head: TaskRequest['head']) {
+  const names = classes.map(normalizedLabel);
+  const indices = indicesOf(names);
+  if (!indices.some((index, at) => names[at] !== index && names.includes(index))) return undefined;
+  const earlier = isDeepStrictEqual(classes, head.names) ? head.numericLabels : undefined;
+  // The labels of a Parquet file that names its classes say nothing about those of other files.
+  if (labels.declared.length > 0) return earlier;
+  const [areNames, fitIndices] = [names, indices].map((each) => unknownLabels(each, labels.found).length === 0);
+  if (areNames && fitIndices) return earlier ?? 'names';
+  return areNames ? 'names' : 'indices';
 }
 
 function unknownLabels(classes: readonly string[], found: readonly string[]): string[] {
@@ -121,15 +118,18 @@ function unknownLabels(classes: readonly string[], found: readonly string[]): st
  * means: for the classes 1, 2 and 3, one row with 0 would otherwise shift all others.
  * @throws ProgramError if a label is not a class of the model
  */
-export function evaluatedClasses(known: string[], found: readonly string[], where: string): string[] {
+export function evaluatedClasses(
+  known: string[],
+  { found, declared }: Pick<Labels, 'found' | 'declared'>,
+  where: string,
+): string[] {
   const names = known.map(normalizedLabel);
   const unknown = unknownLabels(known, found);
   const mayBeIndices = namesAll(known, found);
   if (unknown.length === 0 || (mayBeIndices && !names.some(isNumber))) return known;
   const problem = `${where} has ${textOf(unknown)}, but the model has the classes ${textOf(known)}`;
   const asIndices = mayBeIndices ? `; if the labels count these classes from 0, set ${classesLine(known)}` : '';
-  const advice = 'write each label as one of these names, and remove the rows of other classes';
-  throw new ProgramError('badData', `${problem}; ${advice}${asIndices}`);
+  throw new ProgramError('badData', `${problem}; ${evaluationAdvice(known, declared)}${asIndices}`);
 }
 
 /** The scores of a label, and its number of rows. */
