@@ -307,7 +307,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         const request = { program, parameters: {}, batchSize: 64, seed: 0, recycling: true, example, ...ranks };
         const estimated = await planTraining(request, estimatedTarget(settings, true, gpu));
         const planned = await planTraining(request, devicelessTarget(settings, gpu, withPlugin));
-        assert.ok(planned.rowPacking!.samples < 20);
+        assert.ok(planned.rowPacking!.shape.samples < 20);
         assert.ok(peakBytes(estimated) >= peakBytes(planned), `${peakBytes(estimated)} < ${peakBytes(planned)}`);
         assert.ok(!planned.notes.some((note) => note.startsWith(attentionFallback)), planned.notes.join('\n'));
       });

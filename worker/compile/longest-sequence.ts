@@ -14,7 +14,8 @@ const minLength = 8;
 
 /** The tokens of one sample. Undefined if the model takes no token ids. */
 export function sequenceLengthOf({ traces, request }: Planner): number | undefined {
-  return stepWork(traces.training.graph, undefined, 'float32', 1 / (request.packedSamples ?? traces.samples)).tokens;
+  if (request.packedShape) return request.example!.rowLengths!.sequenceLength;
+  return stepWork(traces.training.graph, undefined, 'float32', 1 / traces.samples).tokens;
 }
 
 /** Traces the job with some of its parameters changed. */

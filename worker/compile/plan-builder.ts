@@ -54,7 +54,7 @@ export interface MicroBatchTrace extends Pick<CapturedTraining, 'graph' | 'count
 
 /** Identifies the trace of a micro-batch, which depends on its size, its packing and where its padding can begin. */
 export function microBatchKey(request: PlanRequest): string {
-  return JSON.stringify([request.microBatchSize ?? request.batchSize, request.packedSamples, paddingStartsOf(request)]);
+  return JSON.stringify([request.microBatchSize ?? request.batchSize, request.packedShape, paddingStartsOf(request)]);
 }
 
 /** How passes pack the rows of the request's micro-batches. Undefined if they do not. */
@@ -193,8 +193,8 @@ export class PlanBuilder {
 
   /** Traces one micro-batch of a strategy. Undefined if the model cannot be split into micro-batches of that size. */
   async traceOf(strategy: Strategy): Promise<MicroBatchTrace | undefined> {
-    const packedSamples = this.packingOf(strategy)?.samples;
-    const request = { ...this.request, microBatchSize: this.microBatchSizeOf(strategy), packedSamples };
+    const packedShape = this.packingOf(strategy)?.shape;
+    const request = { ...this.request, microBatchSize: this.microBatchSizeOf(strategy), packedShape };
     const key = microBatchKey(request);
     const { microBatches } = this.traces;
     if (!microBatches.has(key)) microBatches.set(key, await this.#traceMicroBatch(request));

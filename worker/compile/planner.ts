@@ -53,8 +53,8 @@ export class Planner {
   static async trace(given: PlanRequest, target: PlanTarget): Promise<Planner> {
     checkSharding(given, target);
     const fusedAttention = target.compiler !== undefined;
-    const packedSamples = rowPackingOf(given, target)?.samples;
-    const request = { ...given, fusedAttention, packedSamples, largeWeights: 'deferred' as const };
+    const packedShape = rowPackingOf(given, target)?.shape;
+    const request = { ...given, fusedAttention, packedShape, largeWeights: 'deferred' as const };
     const { program, parameters } = request;
     const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
     const captured = await captureTraining(request);
@@ -67,7 +67,7 @@ export class Planner {
     const traces = { optimizer, samples: ofPass.batchSize, training, evaluation, signatures, microBatches };
     const planner = new Planner(request, target, { ...traces, derived: new Map() });
     const { machine, search } = planner;
-    const mayNotFit = packedSamples !== undefined && machine.deviceBytes < Infinity;
+    const mayNotFit = packedShape !== undefined && machine.deviceBytes < Infinity;
     if (!mayNotFit || canRun(await search.choose(machine.deviceBytes), machine)) return planner;
     // One pass of padded rows needs no gradient accumulators, so it may fit where packed passes do not.
     return await Planner.trace({ ...given, example: { ...given.example!, rowLengths: undefined } }, target);

@@ -148,7 +148,7 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
     const described = { model: await checkExport(session, model, modelInputs), frozen };
     const [lossObstacle] = firstLossCalls.flatMap((each) => customLossObstacle(backend, each) ?? []);
     const addedObstacle = addedLossObstacle(recording, call.result.addedLosses, feeds);
-    const samples = request.packedSamples ?? batchSize;
+    const samples = request.packedShape?.samples ?? batchSize;
     const splitObstacle = sampleDependence(graph, samples, lossObstacle ?? addedObstacle);
     return { graph, initial, described, objective, countGraph, isSingleMean, splitObstacle, notes };
   });
@@ -288,7 +288,7 @@ interface Feeds {
 }
 
 function inputFeeds<P>({ tree, recording }: Session, request: CaptureRequest<P>): Feeds {
-  const { batchSize, example, packedSamples } = request;
+  const { batchSize, example, packedShape } = request;
   const { model } = tree;
   const tensors = model.inputs.map((input) => {
     const shape = [batchSize, ...input.shape.slice(1)] as number[];
@@ -300,7 +300,7 @@ function inputFeeds<P>({ tree, recording }: Session, request: CaptureRequest<P>)
     const isImage = tensor.dtype === 'float32' && preprocessing?.shape.join() === tensor.shape.slice(1).join();
     return { part: 'x', name, value: recording.valueOf(tensor), ...(isImage && { preprocessing }) };
   });
-  const packing = packedSamples === undefined ? undefined : new PackingFeeds(recording, packedSamples, tensors[0]!);
+  const packing = packedShape && new PackingFeeds(recording, packedShape, batchSize);
   return { list, tensors, packing };
 }
 

@@ -12,6 +12,7 @@ import type { Batch, TrainingProgram } from '../program/define.ts';
 import { type Example, resizeExample } from './example.ts';
 import { noteRandomWeights, rejectUnsupportedLayers, requireClassNames } from './layers.ts';
 import type { Output } from './loss/objective.ts';
+import type { PackedShape } from './packing-feeds.ts';
 
 export interface CaptureRequest<P> {
   program: TrainingProgram<P>;
@@ -22,8 +23,8 @@ export interface CaptureRequest<P> {
   paddingSamples?: number;
   /** Samples per rank and pass. A training step is traced for one micro-batch of this size. Defaults to `batchSize`. */
   microBatchSize?: number | undefined;
-  /** If set, a pass packs some rows of its micro-batch into this many samples. See packing-feeds.ts. */
-  packedSamples?: number | undefined;
+  /** If set, a pass packs some rows of its micro-batch into these samples. */
+  packedShape?: PackedShape | undefined;
   seed: number;
   /** An example batch, used to infer the dtype and shape of y. See `objectiveOf`. */
   example?: Example | undefined;

@@ -3,6 +3,12 @@ import { type PackedRows, tokensAt, withPackedRows } from '../layers/packed-rows
 import type { PackingFeed } from './graph.ts';
 import type { Recording } from './recording.ts';
 
+/** The samples of a pass. They are at least as long as the model's input. */
+export interface PackedShape {
+  samples: number;
+  length: number;
+}
+
 /**
  * The inputs with which a pass picks some rows of its micro-batch, and packs them into fewer samples. The model, and so
  * its checkpoints and exports, is the same as without packing. See step/packed-passes.ts.
@@ -13,9 +19,7 @@ export class PackingFeeds {
   readonly #sources: Tensor;
   readonly #rows: PackedRows;
 
-  /** @param input an input of the model, of the shape `[rows, length]` */
-  constructor(recording: Recording, samples: number, input: Tensor) {
-    const [rows, length] = input.shape as [number, number];
+  constructor(recording: Recording, { samples, length }: PackedShape, rows: number) {
     const feed = (name: string, shape: number[]) => {
       const tensor = recording.feed(shape, 'int32');
       this.list.push({ part: 'packing', name, value: recording.valueOf(tensor) });

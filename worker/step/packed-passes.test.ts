@@ -11,10 +11,11 @@ import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 describe('the layout of packed passes', () => {
   it('has each token of each row once, in order, and within one sample', () => {
-    const length = 16;
-    const lengthsOf = fc.array(fc.integer({ min: 1, max: length }), { maxLength: 12 });
-    const property = fc.property(lengthsOf, fc.integer({ min: 1, max: 3 }), (lengths, samples) => {
-      const passes = layOutRows(Uint32Array.from(lengths), { rows: 12, samples, length });
+    const rowLength = 16;
+    const lengthsOf = fc.array(fc.integer({ min: 1, max: rowLength }), { maxLength: 12 });
+    const shapeOf = fc.record({ samples: fc.integer({ min: 1, max: 3 }), length: fc.constantFrom(16, 24, 64) });
+    const property = fc.property(lengthsOf, shapeOf, (lengths, { samples, length }) => {
+      const passes = layOutRows(Uint32Array.from(lengths), { rows: 12, rowLength, samples, length });
       assert.ok(passes.length >= 1 && passes.length <= Math.max(1, lengths.length));
       for (let row = 0; row < 12; row++) {
         const own = passes.filter(([sampleMask]) => sampleMask[row] === 1);
@@ -25,7 +26,7 @@ describe('the layout of packed passes', () => {
           assert.deepEqual([...positions.subarray(first, end)], inRow);
           assert.deepEqual(
             [...sources.subarray(first, end)],
-            inRow.map((at) => row * length + at),
+            inRow.map((at) => row * rowLength + at),
           );
           assert.equal(Math.floor(first / length), Math.floor((end - 1) / length));
           assert.equal(positions[end] ?? 0, 0, 'what follows the row must not continue it');
@@ -95,6 +96,7 @@ async function train({ family, engine, length = 160, width = 8, settings, reques
   const result = await trainSingleRank(training, { steps: 4 });
   const events = result.posted.flatMap(({ kind }) => ({ microBatch: '.', step: '|' })[kind as string] ?? []);
   return {
+    sampleLength: training.rowPacking?.shape.length,
     passes: events
       .join('')
       .split('|', 4)
@@ -111,12 +113,15 @@ async function assertSameAsPadded(
   tolerances: object = { losses: 1e-5, norms: 1e-5, metrics: 1e-5, weights: 1e-5 },
 ) {
   const [packed, padded] = [await train(job, true), await train(job, false)];
-  for (const [name, tolerance] of Object.entries(tolerances) as [keyof typeof packed, number][]) {
+  for (const [name, tolerance] of Object.entries(tolerances) as [
+    Exclude<keyof typeof packed, 'sampleLength'>,
+    number,
+  ][]) {
     assert.equal(packed[name].length, padded[name].length);
     const error = packed[name].reduce((most, value, at) => Math.max(most, Math.abs(value - padded[name][at]!)), 0);
     assert.ok(error < tolerance, `the ${name} differ by ${error}`);
   }
-  return packed.passes;
+  return packed;
 }
 
 // test/round-trips/heads.test.ts compares packed passes with transformers, also on several ranks.
@@ -125,8 +130,14 @@ describe('passes that pack the rows of an encoder', function () {
 
   for (const family of ['bert', 'roberta', 'distilbert'] as const)
     it(`give ${family} the results of padded rows, in a varying number of passes`, async () => {
-      const passes = await assertSameAsPadded({ family, engine: 'wasm' });
+      const { passes } = await assertSameAsPadded({ family, engine: 'wasm' });
       assert.ok(new Set(passes).size > 1, `the steps have ${passes.join()} passes`);
+    });
+
+  for (const engine of ['wasm', 'xla'] as const)
+    it(`do so in samples that are longer than the model's input${engine === 'xla' ? ' @native' : ''}`, async () => {
+      const { sampleLength } = await assertSameAsPadded({ family: 'roberta', engine, length: 40 });
+      assert.ok(sampleLength! > 128, `the samples have ${sampleLength} tokens`);
     });
 
   it('do so in micro-batches that do not divide the batch', async () => {

@@ -1,6 +1,7 @@
 import { packRows } from '../data/corpus/packing.ts';
 import type { HostData } from '../engine/tensor.ts';
 import { batchFeeds, type Graph } from '../graph/graph.ts';
+import type { PackedShape } from '../graph/packing-feeds.ts';
 
 /*
  * The rows of an encoder arrive padded to the longest row of the data. If most rows are shorter, the graph is compiled
@@ -8,11 +9,10 @@ import { batchFeeds, type Graph } from '../graph/graph.ts';
  * gets the whole micro-batch, and the inputs that pick its own rows. See docs/design/engines-and-memory.md.
  */
 
-export interface PassShape {
-  /** The rows of a micro-batch. */
+export interface PassShape extends PackedShape {
+  /** The rows of a micro-batch, and the length to which they are padded. */
   rows: number;
-  samples: number;
-  length: number;
+  rowLength: number;
 }
 
 /** The inputs of a pass that follow the data, in the order of the graph's feeds. */
@@ -23,21 +23,24 @@ export type PassLayout = [
   firstTokens: Int32Array,
 ];
 
+const isMask = ({ name }: { name: string }) => name === 'attention_mask';
+
 /** Undefined if the graph does not pack rows. */
 export function passShapeOf({ feeds, values }: Graph): PassShape | undefined {
-  const [sources, , firstTokens] = feeds.filter(({ part }) => part === 'packing');
+  const sources = feeds.find(({ part }) => part === 'packing');
   if (sources === undefined) return undefined;
   const [samples, length] = values[sources.value]!.shape as [number, number];
-  return { rows: values[firstTokens!.value]!.shape[0]!, samples, length };
+  const [rows, rowLength] = values[feeds.find(isMask)!.value]!.shape as [number, number];
+  return { rows, rowLength, samples, length };
 }
 
 /** Lays out the first `rows` rows of a micro-batch. The rest are padding. The graph must pack rows. */
 export function packedPassesOf(graph: Graph, data: readonly HostData[], rows: number): PassLayout[] {
   const shape = passShapeOf(graph)!;
-  const mask = data[batchFeeds(graph).findIndex(({ name }) => name === 'attention_mask')]!;
+  const mask = data[batchFeeds(graph).findIndex(isMask)]!;
   // A row without tokens still needs a first token to be classified by.
   const lengthOf = (row: number) =>
-    Math.max(1, mask.subarray(row * shape.length, (row + 1) * shape.length).lastIndexOf(1) + 1);
+    Math.max(1, mask.subarray(row * shape.rowLength, (row + 1) * shape.rowLength).lastIndexOf(1) + 1);
   return layOutRows(
     Uint32Array.from({ length: rows }, (_, row) => lengthOf(row)),
     shape,
@@ -46,7 +49,7 @@ export function packedPassesOf(graph: Graph, data: readonly HostData[], rows: nu
 
 /** Packs rows of the given lengths into at least one pass. */
 export function layOutRows(lengths: Uint32Array, shape: PassShape): PassLayout[] {
-  const { samples, length } = shape;
+  const { rowLength, samples, length } = shape;
   const { order, sampleEnds } = packRows(lengths, length, Infinity);
   const passes = Array.from({ length: Math.max(1, Math.ceil(sampleEnds.length / samples)) }, () => emptyPass(shape));
   for (const [sample, end] of sampleEnds.entries()) {
@@ -56,7 +59,7 @@ export function layOutRows(lengths: Uint32Array, shape: PassShape): PassLayout[]
       sampleMask[row] = 1;
       firstTokens[row] = token;
       for (let position = 0; position < lengths[row]!; position++, token++) {
-        sources[token] = row * length + position;
+        sources[token] = row * rowLength + position;
         positions[token] = position;
       }
     }

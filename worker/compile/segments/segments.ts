@@ -165,7 +165,8 @@ function stepActions(parts: StepParts, accumulates: boolean): Action[] {
     keepsSums ? kind !== 'trained' : kind === 'accumulated' || !isDeferred,
   );
   applyLocally({ outliner, updates }, segments, local, keepsSums);
-  if (sharesBackward && !accumulates && !isDeferred) after.at(-1)!.push(updateFromSums(outliner, updates));
+  if (sharesBackward && !accumulates)
+    after.at(-1)!.push(...(isDeferred ? [] : [updateFromSums(outliner, updates)]), clearSums(outliner));
 
   const { uploads, visits } = outliner.link(segments, outputs);
   const before = exchange.receive(visits.map(({ segment }) => segments[segment]!));
@@ -207,7 +208,7 @@ function allReduceGradients(
       for (const buffer of accumulates ? [] : buffers) {
         const segment = sharesBackward ? new SegmentBuilder(step) : segments[buffer.segment]!;
         const gradientOf = (variable: Variable) =>
-          sharesBackward ? takeSum(segment, source, variable) : segment.use(variable.localGradient);
+          segment.use(sharesBackward ? accumulatorOf(source, variable) : variable.localGradient);
         packGradients(segment, buffer, gradientOf);
         const place = { role: 'copy', layer: buffer.buckets[0]!.bucket.layer } as const;
         if (sharesBackward) after[buffer.segment]!.push(outliner.addNode(segment, place));
@@ -224,14 +225,17 @@ function allReduceGradients(
   };
 }
 
-/** Reads the accumulated gradient of a trained variable, and resets its accumulator. */
-function takeSum(segment: SegmentBuilder, { variables }: Graph, trained: Variable): LocalId {
-  const { value, shape } = variables.find(
-    ({ kind, localGradient }) => kind === 'accumulated' && localGradient === trained.localGradient,
-  )!;
-  const sum = segment.use(value);
-  segment.assign(value, fill(segment, shape, 0));
-  return sum;
+function accumulatorOf({ variables }: Graph, trained: Variable): ValueId {
+  return variables.find(({ kind, localGradient }) => kind === 'accumulated' && localGradient === trained.localGradient)!
+    .value;
+}
+
+/** Resets the accumulators. If the segment that reads them did this too, XLA would first copy all of them. */
+function clearSums(outliner: Outliner): Action {
+  const segment = new SegmentBuilder(outliner.step);
+  for (const { kind, value, shape } of outliner.source.variables)
+    if (kind === 'accumulated') segment.assign(value, fill(segment, shape, 0));
+  return outliner.addNode(segment, { role: 'backward', layer: 1 });
 }
 
 /** Updates the weights of a single rank from its accumulators. */
@@ -239,7 +243,10 @@ function updateFromSums(outliner: Outliner, updates: WeightUpdates): Action {
   const { step, source } = outliner;
   const segment = new SegmentBuilder(step);
   const trained = source.variables.filter(({ kind }) => kind === 'trained');
-  const gradients = trained.map((variable): [Variable, LocalId] => [variable, takeSum(segment, source, variable)]);
+  const gradients = trained.map((variable): [Variable, LocalId] => [
+    variable,
+    segment.use(accumulatorOf(source, variable)),
+  ]);
   updates.apply(segment, gradients, 1);
   // The role `update` would defer the segment to the next step.
   return outliner.addNode(segment, { role: 'backward', layer: 1 });
