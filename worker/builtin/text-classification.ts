@@ -74,6 +74,7 @@ const data = textData<Parameters>({
       numericLabels: internalsOf(model).lineage.numericLabels,
     };
     const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
+    const unlisted = training.filter(({ classLists }) => classLists.length === 0);
     const request = {
       labelColumn: parameters.labelColumn,
       classes: parameters.classes,
@@ -81,6 +82,7 @@ const data = textData<Parameters>({
       listFormat: parameters.listFormat,
       where: `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`,
       labels: labelsOfSources(sources),
+      unlistedLabels: withItemsOfLists(labelsOf(unlisted, [])).found,
       scores: training.map(({ scores }) => scores),
       twins: training.find(({ twins }) => twins)?.twins,
       head,

@@ -104,7 +104,8 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     const advice = request.onlyEvaluates
       ? evaluationAdvice(classes, source.classLists.flat())
       : 'correct it, or list all classes in classes';
-    throw new ProgramError('badData', `${problem}; ${advice}`);
+    const why = numericLabels === 'indices' && !usesNames ? `, which are the indices of ${textOf(classes)}` : '';
+    throw new ProgramError('badData', `${problem}${why}; ${advice}`);
   });
 
   // All sources have the same classes, so warn of the classes only with the training data.

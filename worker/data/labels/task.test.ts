@@ -39,6 +39,26 @@ describe('labels for the classes 1, 2 and 3', () => {
   const onNames = read(names, {}).task;
   const onIndices = read(['0', '1', '2'], { classes: names }).task;
 
+  it('may be indices beside a Parquet file that names its classes', () => {
+    const [plain, listed] = [
+      { labels: ['0', '1'], classLists: [] },
+      { labels: ['1', '2'], classLists: [names] },
+    ];
+    const found = ['0', '1', '2'];
+    const labels = { found, rows: new Map(found.map((label) => [label, 10])), declared: names, lists: [names] };
+    const head = { outputs: [], names: [], problemType: undefined, hasBias: true };
+    const common = { labelColumn: 'label', isCut: false, classes: names };
+    const unstated = { problemType: undefined, listFormat: undefined, twins: undefined, where: 'column label' };
+    const { numericLabels } = planTask(
+      { ...common, ...unstated, labels, head, unlistedLabels: plain.labels },
+      undefined,
+    );
+    for (const source of [plain, listed]) {
+      const request = { ...common, areClassesGiven: true, source, written: labels, name: 'data', numericLabels };
+      assert.deepEqual(mapLabels(request).classOf, [0, 1]);
+    }
+  });
+
   for (const given of [{}, { classes: names }]) {
     const title = 'classes' in given ? 'with classes' : 'without classes';
 
@@ -52,7 +72,10 @@ describe('labels for the classes 1, 2 and 3', () => {
       const evaluate = (found: string[], trained: Task) => () =>
         read(found, { ...given, trained, onlyEvaluates: true });
       assert.throws(evaluate(['0', '1', '2'], onNames), /has '0', and not \[ '1', '2', '3' \]; write each label as/);
-      assert.throws(evaluate(names, onIndices), /has '3', and not \[ '0', '1', '2' \]; write each label as/);
+      assert.throws(
+        evaluate(names, onIndices),
+        /has '3', and not \[ '0', '1', '2' \], which are the indices of .*; write/,
+      );
     });
 
     it(`may be written in the other way in a later stage, ${title}`, () => {

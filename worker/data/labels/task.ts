@@ -25,6 +25,8 @@ export type SavedTask = Omit<Task, 'reading'> & { reading?: Task['reading'] | un
 
 export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listFormat' | 'twins'> {
   labels: Labels;
+  /** The labels of those sources that have no list of their classes, as Parquet files may. Default: all labels. */
+  unlistedLabels?: readonly string[];
   /** Names the labels in messages, such as `column label of rows.csv`. */
   where: string;
   labelColumn: string;
@@ -86,7 +88,7 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
         return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
       }
       const outputs = classes ?? classesOfLabels(items, request);
-      const numericLabels = numericLabelsOf(outputs, items, head);
+      const numericLabels = numericLabelsOf(outputs, request.unlistedLabels ?? items.found, head);
       return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
     }
   }
@@ -96,14 +98,13 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
  * Decides whether labels are names or indices, for classes such as 1, 2 and 3. If the labels fit both meanings, they
  * keep the one with which the head was trained.
  */
-function numericLabelsOf(classes: readonly string[], labels: Labels, head: TaskRequest['head']) {
+function numericLabelsOf(classes: readonly string[], found: readonly string[], head: TaskRequest['head']) {
   const names = classes.map(normalizedLabel);
   const indices = indicesOf(names);
   if (!indices.some((index, at) => names[at] !== index && names.includes(index))) return undefined;
   const earlier = isDeepStrictEqual(classes, head.names) ? head.numericLabels : undefined;
-  // The labels of a Parquet file that names its classes say nothing about those of other files.
-  if (labels.declared.length > 0) return earlier;
-  const [areNames, fitIndices] = [names, indices].map((each) => unknownLabels(each, labels.found).length === 0);
+  if (found.length === 0) return earlier;
+  const [areNames, fitIndices] = [names, indices].map((each) => unknownLabels(each, found).length === 0);
   if (areNames && fitIndices) return earlier ?? 'names';
   return areNames ? 'names' : 'indices';
 }

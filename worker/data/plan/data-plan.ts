@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { formatCount, formatInteger } from '../../format.ts';
-import { numericLabelsSchema, type ProblemType } from '../../program/pretrained.ts';
+import type { NumericLabels, ProblemType } from '../../program/pretrained.ts';
 import type { ContentSplit } from '../content-split.ts';
 import type { TextFormat } from '../corpus/documents.ts';
 import type { TrainingText } from '../scope.ts';
@@ -41,7 +41,7 @@ export const dataPlanSchema = z
       reading: z.enum(['class', 'score', 'set', 'vector']).optional(),
       outputs: z.array(z.string()),
       spellings: z.array(z.string()).optional(),
-      numericLabels: numericLabelsSchema.optional(),
+      numericLabels: z.optional(z.string<NumericLabels>()),
       scale: z.object({ means: z.array(z.number()), deviations: z.array(z.number()) }).optional(),
       hasNewHead: z.literal(true).optional(),
     }),
