@@ -56,7 +56,10 @@ describe('hayate evaluate @e2e', function () {
     const rows = readFileSync(path.join(work, /^ {2}rows +(\S+)/m.exec(output)![1]!), 'utf8')
       .trim()
       .split('\n');
-    assert.deepEqual(rows.map((row) => JSON.parse(row).label), ['2', '3', '3']);
+    assert.deepEqual(
+      rows.map((row) => JSON.parse(row).label),
+      ['2', '3', '3'],
+    );
   });
 
   it('scores the best model with --best @slow', async () => {

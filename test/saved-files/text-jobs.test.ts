@@ -80,7 +80,10 @@ describe('A text job that was saved in its middle', () => {
     const rows = readFileSync(path.join(work, /^ {2}rows +(\S+)/m.exec(output)![1]!), 'utf8')
       .trim()
       .split('\n');
-    assert.deepEqual(rows.map((row) => JSON.parse(row).label), ['2', '3', '3']);
+    assert.deepEqual(
+      rows.map((row) => JSON.parse(row).label),
+      ['2', '3', '3'],
+    );
   });
 
   it('is evaluated on all rows, with warnings, if release 0.8.0 has exported it @slow', async () => {
