@@ -226,8 +226,9 @@ function allReduceGradients(
 }
 
 function accumulatorOf({ variables }: Graph, trained: Variable): ValueId {
-  return variables.find(({ kind, localGradient }) => kind === 'accumulated' && localGradient === trained.localGradient)!
-    .value;
+  const isAccumulator = ({ kind, localGradient }: Variable) =>
+    kind === 'accumulated' && localGradient === trained.localGradient;
+  return variables.find(isAccumulator)!.value;
 }
 
 /** Resets the accumulators. If the segment that reads them did this too, XLA would first copy all of them. */

@@ -25,7 +25,7 @@ export type SavedTask = Omit<Task, 'reading'> & { reading?: Task['reading'] | un
 
 export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listFormat' | 'twins'> {
   labels: Labels;
-  /** The labels of those sources that have no list of their classes, as Parquet files may. Default: all labels. */
+  /** The labels of the sources in which no Parquet file lists the classes. Default: all labels. */
   unlistedLabels?: readonly string[];
   /** Names the labels in messages, such as `column label of rows.csv`. */
   where: string;
@@ -104,9 +104,10 @@ function numericLabelsOf(classes: readonly string[], found: readonly string[], h
   if (!indices.some((index, at) => names[at] !== index && names.includes(index))) return undefined;
   const earlier = isDeepStrictEqual(classes, head.names) ? head.numericLabels : undefined;
   if (found.length === 0) return earlier;
-  const [areNames, fitIndices] = [names, indices].map((each) => unknownLabels(each, found).length === 0);
-  if (areNames && fitIndices) return earlier ?? 'names';
-  return areNames ? 'names' : 'indices';
+  const mayBeNames = unknownLabels(names, found).length === 0;
+  const mayBeIndices = unknownLabels(indices, found).length === 0;
+  if (mayBeNames && mayBeIndices) return earlier ?? 'names';
+  return mayBeNames ? 'names' : 'indices';
 }
 
 function unknownLabels(classes: readonly string[], found: readonly string[]): string[] {
