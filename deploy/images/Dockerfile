@@ -5,6 +5,8 @@
 #
 # Targets: operator, worker, worker-gpu. See docs/guides/images.md.
 # Docker without BuildKit runs every stage before its target, so each stage comes as late as it can.
+# Buildah can reuse a cached image with its old labels. A release therefore also passes its label's digest as
+# SOURCE_DIGEST, which every builder makes part of the cache key of the next RUN.
 
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
@@ -31,6 +33,8 @@ COPY deploy/images/early-sigterm.ts ./
 COPY crds crds
 COPY operator operator
 USER 1000:1000
+ARG SOURCE_DIGEST
+RUN true
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"]
 
 FROM manifests AS worker-packages
@@ -65,6 +69,7 @@ ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 # Makes malloc ask for transparent huge pages, which avoid most page faults on large tensors.
 ENV GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 USER 1000:1000
+ARG SOURCE_DIGEST
 # Fills Node's compile cache for this user. Otherwise every thread of every rank would strip the types again.
 RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
@@ -95,5 +100,6 @@ COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 ENV GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 USER 1000:1000
+ARG SOURCE_DIGEST
 RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]

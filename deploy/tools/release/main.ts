@@ -12,12 +12,11 @@ import { version } from '@hayate/crds/version.ts';
 import { parseDocument, stringify } from 'yaml';
 import { InstallError } from '../../../worker/install/install-error.ts';
 import { imageDirectory, prebuildAddon } from '../addon/prebuild.ts';
+import { buildImage, digestKey } from './image.ts';
 import { Registry } from './registry.ts';
 import { findTools, ReleaseError, run, type Tools } from './tools.ts';
 
 const namespace = 'hayate-system';
-/** The label of the images, and the annotation of the chart, that holds the digest of their sources. */
-const digestKey = 'dev.hayate.source-digest';
 
 /** Packages the chart with `registry` as its default image registry. Returns the path of the archive. */
 async function packageChart({ helm }: Tools, registry: string, directory: string): Promise<string> {
@@ -102,7 +101,10 @@ async function release(staging: string): Promise<void> {
   const pack = [process.execPath, '--no-warnings', path.join(root, 'deploy/tools/npm/main.ts'), staging];
   await run(pack, 'the npm package could not be built; run npm ci', true);
 
-  for (const target of missing) await buildImage(tools, target, imageOf(target));
+  for (const target of missing) {
+    progress(`building ${imageOf(target)}`);
+    await buildImage(tools, { root, target, image: imageOf(target), sourceDigest: digest });
+  }
   for (const image of missing.map(imageOf)) {
     progress(`pushing ${image}`);
     await registry.pushImage(tools, image);
@@ -130,21 +132,6 @@ function isReleased(what: string, metadata: string | undefined): boolean {
   }
   progress(`${what} is already released`);
   return true;
-}
-
-async function buildImage({ containerTool }: Tools, target: string, image: string): Promise<void> {
-  progress(`building ${image}`);
-  const flags = {
-    file: path.join(root, 'deploy/images/Dockerfile'),
-    target,
-    tag: image,
-    label: `org.opencontainers.image.version=${version}`,
-  };
-  const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
-  args.push(`--label=${digestKey}=${digest}`);
-  // Unlike Docker and Podman, Buildah caches no layers by default.
-  if (path.basename(containerTool) === 'buildah') args.push('--layers');
-  await run([containerTool, 'build', ...args, root], `${image} could not be built; see above. Nothing was pushed`);
 }
 
 function copyWithChecksums(from: string, to: string): void {

@@ -3,9 +3,13 @@ import { appendFileSync, cpSync, mkdtempSync, readdirSync, rmSync, symlinkSync }
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { version } from '@hayate/crds/version.ts';
+import { buildImage, digestKey } from '../../../deploy/tools/release/image.ts';
+import { findTools } from '../../../deploy/tools/release/tools.ts';
 import { dist, kubectl, operatorNamespace, registry as released, run } from '../kubernetes.ts';
 import { startRegistry } from '../registry.ts';
 import { runRelease } from '../release.ts';
+
+const root = path.resolve(import.meta.dirname, '../../..');
 
 describe('npm run release', () => {
   let directory: string;
@@ -37,12 +41,20 @@ describe('npm run release', () => {
     });
   });
 
+  for (const target of ['operator', 'worker']) {
+    it(`labels the ${target}'s image with a new digest although all its layers are cached`, async () => {
+      const image = `localhost/relabelled-${target}`;
+      await buildImage(findTools(process.env), { root, target, image, sourceDigest: 'other' });
+      const { OCIv1 } = JSON.parse(await run('buildah', ['inspect', '--type=image', image]));
+      assert.equal(OCIv1.config.Labels[digestKey], 'other');
+    });
+  }
+
   describe('of a version that the registry has', () => {
     const release = (checkout: string, prefix: string) => {
       const options = ['--registry', prefix, '--output', path.join(directory, 'again'), '--images', 'operator'];
       return run(process.execPath, [path.join(checkout, 'deploy/tools/release/main.ts'), ...options]);
     };
-    const root = path.resolve(import.meta.dirname, '../../..');
     let changed: string;
     before(() => {
       changed = path.join(directory, 'changed');
