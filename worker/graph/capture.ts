@@ -300,7 +300,7 @@ function inputFeeds<P>({ tree, recording }: Session, request: CaptureRequest<P>)
     const isImage = tensor.dtype === 'float32' && preprocessing?.shape.join() === tensor.shape.slice(1).join();
     return { part: 'x', name, value: recording.valueOf(tensor), ...(isImage && { preprocessing }) };
   });
-  const packing = packedShape && new PackingFeeds(recording, packedShape, batchSize);
+  const packing = packedShape && new PackingFeeds(recording, model, packedShape, batchSize);
   return { list, tensors, packing };
 }
 

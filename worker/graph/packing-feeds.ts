@@ -1,5 +1,6 @@
-import type { Tensor } from '../engine/tf.ts';
+import type { LayersModel, Tensor } from '../engine/tf.ts';
 import { type PackedRows, tokensAt, withPackedRows } from '../layers/packed-rows.ts';
+import { classTokenTail } from './class-token-tail.ts';
 import type { PackingFeed } from './graph.ts';
 import type { Recording } from './recording.ts';
 
@@ -19,14 +20,19 @@ export class PackingFeeds {
   readonly #sources: Tensor;
   readonly #rows: PackedRows;
 
-  constructor(recording: Recording, { samples, length }: PackedShape, rows: number) {
+  constructor(recording: Recording, model: LayersModel, { samples, length }: PackedShape, rows: number) {
     const feed = (name: string, shape: number[]) => {
       const tensor = recording.feed(shape, 'int32');
       this.list.push({ part: 'packing', name, value: recording.valueOf(tensor) });
       return tensor;
     };
     this.#sources = feed('sources', [samples, length]);
-    this.#rows = { positions: feed('positions', [samples, length]), firstTokens: feed('firstTokens', [rows]) };
+    this.#rows = {
+      positions: feed('positions', [samples, length]),
+      firstTokens: feed('firstTokens', [rows]),
+      // Every pass has a class token for each row of the micro-batch, which can be more than the tokens of the pass.
+      classTokenTail: rows < samples * length ? classTokenTail(model) : new Set(),
+    };
   }
 
   /** Calls the model on the packed inputs. Its output has a row for each row of the micro-batch. */

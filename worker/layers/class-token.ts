@@ -1,7 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import type { LayerVariable, Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
-import { packedRows, tokensAt } from './packed-rows.ts';
+import { classTokensOf, packedRows } from './packed-rows.ts';
 
 export class ClassToken extends ConfiguredLayer<LayerOptions> {
   static readonly className = 'ClassToken';
@@ -41,7 +41,7 @@ export class ClassTokenPooling extends ConfiguredLayer<LayerOptions> {
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
     const packed = packedRows();
-    if (packed) return tokensAt(x, packed.firstTokens);
+    if (packed) return tf.squeeze(classTokensOf(x, packed), [1]);
     const [batchSize, , features] = x.shape as [number, number, number];
     return tf.reshape(tf.slice(x, [0, 0, 0], [batchSize, 1, features]), [batchSize, features]);
   }

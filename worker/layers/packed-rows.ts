@@ -1,4 +1,5 @@
 import * as tf from '@tensorflow/tfjs-core';
+import type { SymbolicTensor } from '@tensorflow/tfjs-layers';
 
 /**
  * Where the rows of a batch are, while an encoder runs on samples that hold several rows each. Each token of padding
@@ -9,6 +10,8 @@ export interface PackedRows {
   positions: tf.Tensor;
   /** Int32 `[rows]`: the index of each row's first token. */
   firstTokens: tf.Tensor;
+  /** The outputs of layers that are computed only for each row's first token. */
+  classTokenTail: ReadonlySet<SymbolicTensor>;
 }
 
 let current: PackedRows | undefined;
@@ -30,6 +33,11 @@ export function tokensAt(x: tf.Tensor, indices: tf.Tensor): tf.Tensor {
   const features = x.shape.slice(2);
   const picked = tf.gather(tf.reshape(x, [-1, ...features]), tf.reshape(indices, [-1]));
   return tf.reshape(picked, [...indices.shape, ...features]);
+}
+
+/** Picks each row's first token, as `[rows, 1, features]`, unless `x` has only these tokens already. */
+export function classTokensOf(x: tf.Tensor, { firstTokens }: PackedRows): tf.Tensor {
+  return x.shape[1] === 1 ? x : tokensAt(x, tf.expandDims(firstTokens, 1));
 }
 
 /** For each token, the index of the first token of its row. `positions` is that of {@link PackedRows}. */

@@ -1,6 +1,7 @@
 import { cast, type Tensor, tidy } from '@tensorflow/tfjs-core';
 import type { LayersModel, SymbolicTensor } from '@tensorflow/tfjs-layers';
 import { kerasMaskOf, withMask } from './keras-masks.ts';
+import { classTokensOf, packedRows } from './packed-rows.ts';
 
 /**
  * The options that `layer.apply` got while the model was wired. Initial states are inputs of the layer instead, and a
@@ -16,6 +17,7 @@ export function wiredOptions({ callArgs }: { callArgs?: object | undefined }): R
  * of options, in which masks and initial states stay behind, and it ignores the options that a layer was wired with.
  */
 export function runModel(model: LayersModel, inputs: readonly Tensor[]): Tensor[] {
+  const packed = packedRows();
   return tidy(() => {
     const values = new Map<SymbolicTensor, Tensor>();
     const uncast = new Map<SymbolicTensor, Tensor>();
@@ -37,7 +39,8 @@ export function runModel(model: LayersModel, inputs: readonly Tensor[]): Tensor[
       pending.push(...missing);
       if (missing.length > 0) continue;
       const { sourceLayer: layer, nodeIndex } = symbol;
-      const given = symbol.inputs.map((input) => values.get(input) as Tensor);
+      const whole = symbol.inputs.map((input) => values.get(input) as Tensor);
+      const given = packed?.classTokenTail.has(symbol) ? whole.map((x) => classTokensOf(x, packed)) : whole;
       const outputs = layer.apply(given, wiredOptions(symbol)) as Tensor | Tensor[];
       store(layer.inboundNodes[nodeIndex]!.outputTensors, [outputs].flat());
     }
