@@ -39,7 +39,7 @@ export interface CoordinatorOptions {
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
-  /** Gets the row results of all ranks before `decide` is called for their step. */
+  /** Gets the row results of all ranks before `decide` is called for their step. It must store them at once. */
   onRowResults?: ((rank: number, results: RowResults) => void) | undefined;
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
   /** Answers another rank. Until it resolves, that rank counts as waiting for rank 0, and not as late. */
@@ -143,6 +143,7 @@ export class Coordinator {
           this.#onValidationReport(rank, value);
         } else if (kind === 'rowResults') {
           this.#options.onRowResults?.(rank, value);
+          connection.send({ $case: 'rowsStored', value: {} });
         } else if (kind === 'gather') {
           this.#onGather(rank, value);
         } else if (kind === 'warning') {

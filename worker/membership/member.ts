@@ -84,6 +84,8 @@ export class Member {
   readonly #completed = Promise.withResolvers<void>();
   readonly #ended = Promise.withResolvers<never>();
   readonly #gathers = new Map<string, (values: readonly string[]) => void>();
+  /** A callback for each message with row results that rank 0 has not answered yet. It answers them in order. */
+  readonly #unstoredRows: (() => void)[] = [];
   readonly #dialing = new AbortController();
   #end: MembershipError | undefined;
   #link: Link | undefined;
@@ -190,10 +192,17 @@ export class Member {
     this.#losses.push(loss);
   }
 
-  /** Sends more results of this rank's validation rows. */
-  reportRows(step: number, lines: Uint8Array): void {
-    for (let at = 0; at < lines.length; at += chunkBytes)
+  /**
+   * Sends more results of this rank's validation rows at once, so that they precede its validation metrics. Resolves
+   * when rank 0 has stored them, and never if the attempt is aborted first.
+   */
+  async reportRows(step: number, lines: Uint8Array): Promise<void> {
+    let stored: Promise<void> | undefined;
+    for (let at = 0; at < lines.length; at += chunkBytes) {
+      stored = new Promise((resolve) => this.#unstoredRows.push(resolve));
       this.#link?.send({ $case: 'rowResults', value: { step, lines: lines.subarray(at, at + chunkBytes) } });
+    }
+    await stored;
   }
 
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
@@ -270,6 +279,8 @@ export class Member {
         return this.#options.onStop(value);
       case 'validationDecision':
         return this.#options.onValidationDecision(value);
+      case 'rowsStored':
+        return this.#unstoredRows.shift()?.();
       case 'gather':
         return this.#gathers.get(value.channel)?.(value.values);
       case 'checkLinks':

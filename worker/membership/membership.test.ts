@@ -3,7 +3,7 @@ import { connect } from 'node:http2';
 import { createConnection, createServer } from 'node:net';
 import { credentials } from '../../test/security/credentials.ts';
 import type { LinkConstants } from '../communication/types.ts';
-import type { CoordinatorOptions } from './coordinator.ts';
+import { type CoordinatorOptions, chunkBytes } from './coordinator.ts';
 import { grpcLink, localLink } from './dial.ts';
 import type { Hello, PeerInfo, Ready, Stop, ValidationDecision } from './generated/control.ts';
 import { Member, type MemberOptions, MembershipError } from './member.ts';
@@ -30,6 +30,7 @@ interface Setting {
   worldSize?: number;
   startupMs?: number;
   heartbeatTimeoutMs?: number;
+  onRowResults?: CoordinatorOptions['onRowResults'];
 }
 
 describe('membership over gRPC', () => {
@@ -39,7 +40,7 @@ describe('membership over gRPC', () => {
   });
 
   async function listen(
-    { attempt = 2, worldSize = 3, startupMs = 5000, heartbeatTimeoutMs = 2000 }: Setting = {},
+    { attempt = 2, worldSize = 3, startupMs = 5000, heartbeatTimeoutMs = 2000, onRowResults }: Setting = {},
     port = 0,
   ) {
     const options: CoordinatorOptions = {
@@ -54,6 +55,7 @@ describe('membership over gRPC', () => {
       },
       heartbeatMs: 50,
       helloMs: 300,
+      onRowResults,
       clock,
       decide: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
     };
@@ -167,6 +169,25 @@ describe('membership over gRPC', () => {
       await new Promise((resolve) => setTimeout(resolve, 5));
     const decision = { step: 7, metrics: { accuracy: 3 / 8 }, isBest: true, stopReason: 'enough' };
     for (const { decisions } of members) assert.deepEqual(decisions, [decision]);
+  });
+
+  it('tells each rank once rank 0 has stored all its row results, however many messages they take', async () => {
+    const storedBytes = [0, 0, 0];
+    const { coordinator } = await listen({
+      heartbeatTimeoutMs: 60_000,
+      onRowResults: (rank, { lines }) => (storedBytes[rank]! += lines.length),
+    });
+    const members = [0, 1, 2].map((rank) => member(coordinator, rank, { heartbeatTimeoutMs: 60_000 }));
+    await start(members);
+    const report = async ({ member }: (typeof members)[number], rank: number) => {
+      let sentBytes = 0;
+      for (const bytes of [10, 0, 2 * chunkBytes + 1]) {
+        await member.reportRows(7, new Uint8Array(bytes));
+        sentBytes += bytes;
+        assert.equal(storedBytes[rank], sentBytes);
+      }
+    };
+    await Promise.all(members.map(report));
   });
 
   it('broadcasts the mean loss of each step: during training, and before a barrier or completion', async () => {

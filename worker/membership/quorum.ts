@@ -33,7 +33,7 @@ import { describeBuilds, findPeerMismatch } from './mismatch.ts';
  */
 
 /** The version of the control messages. Rank 0 rejects a rank that has another version. */
-export const protocolVersion = 19;
+export const protocolVersion = 20;
 
 /**
  * The time between heartbeats, in both directions. Every heartbeat costs rank 0 CPU time, so larger groups use a longer

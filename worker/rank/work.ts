@@ -274,7 +274,7 @@ function stepEventHandler(
       case 'completions':
         return telemetry.generated(event);
       case 'rowResults':
-        return member.reportRows(event.step, event.lines);
+        return void member.reportRows(event.step, event.lines).then(() => compute.confirmRowsStored());
       case 'validationReport':
         return member.reportValidation(event.measured);
       case 'stopAndFail':

@@ -12,7 +12,7 @@ import { alignment, type Bucket, type Level } from '../types.ts';
 export interface Votes {
   /** Tells all ranks that rank 0 needs a checkpoint. */
   checkpointVote: number;
-  /** Tells all ranks whether any rank has another batch to validate, has to stop, or is compiling. */
+  /** Tells all ranks whether any rank has another batch to validate, has to stop, or is delayed. */
   validationVote: number;
 }
 

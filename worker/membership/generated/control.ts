@@ -138,6 +138,7 @@ export interface CoordinatorMessage {
     | { readonly $case: "gather"; readonly value: Gather }
     | { readonly $case: "checkLinks"; readonly value: CheckLinks }
     | { readonly $case: "prepareStop"; readonly value: PrepareStop }
+    | { readonly $case: "rowsStored"; readonly value: RowsStored }
     | undefined;
 }
 
@@ -348,6 +349,10 @@ export interface RowResults {
   readonly step: number;
   /** JSON Lines, which may be cut anywhere. See data/results/row-result.ts. */
   readonly lines: Uint8Array;
+}
+
+/** Answers each RowResults, so that no member sends results faster than rank 0 stores them. */
+export interface RowsStored {
 }
 
 /** A metric's statistics, which are summed over all members. See graph/loss/statistics.ts. */
@@ -1215,6 +1220,9 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
       case "prepareStop":
         PrepareStop.encode(message.body.value, writer.uint32(106).fork()).join();
         break;
+      case "rowsStored":
+        RowsStored.encode(message.body.value, writer.uint32(114).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1334,6 +1342,14 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
             }
 
             message.body = { $case: "prepareStop", value: PrepareStop.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.body = { $case: "rowsStored", value: RowsStored.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2996,6 +3012,41 @@ export const RowResults: MessageFns<RowResults> = {
             message.lines = reader.bytes();
             continue;
           }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRowsStored(): RowsStored {
+  return {};
+}
+
+export const RowsStored: MessageFns<RowsStored> = {
+  encode(_: RowsStored, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RowsStored {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRowsStored() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;

@@ -144,6 +144,11 @@ export class ComputeLink {
     this.#post({ kind: 'validationDecision', decision });
   }
 
+  /** Answers a `rowResults` of the compute thread, which may then send the next one. */
+  confirmRowsStored(): void {
+    this.#post({ kind: 'rowsStored' });
+  }
+
   /** Answers a `checkpointProposal` of the compute thread. `isAgreed` is true if all ranks are ready to checkpoint. */
   answerProposal(isAgreed: boolean): void {
     this.#post({ kind: 'checkpointDecision', isAgreed });

@@ -58,6 +58,8 @@ export type ToCompute =
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce; stopGate: StopGate }
   /** The stop gate has received the last step. This message ends the wait for a `validationDecision`. */
   | { kind: 'stop' }
+  /** Rank 0 has stored the latest `rowResults`. See `RunRequest.rowsStored`. */
+  | { kind: 'rowsStored' }
   | { kind: 'validationDecision'; decision: ValidationOutcome }
   | { kind: 'checkpointDecision'; isAgreed: boolean }
   | ({ kind: 'storeResponse' } & Call<Uint8Array | undefined>);

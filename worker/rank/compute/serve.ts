@@ -120,6 +120,7 @@ class Compute {
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
+  #rowsStored: PromiseWithResolvers<void> | undefined;
   #pendingValidation: { canDefer: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
   constructor(port: MessagePort, change: (opened: ProgramAndEngine) => ProgramAndEngine) {
@@ -178,6 +179,8 @@ class Compute {
         // cannot be deferred, every rank runs it, so keep waiting for its result.
         if (this.#pendingValidation?.canDefer) this.#pendingValidation.resolve(undefined);
         return;
+      case 'rowsStored':
+        return this.#rowsStored?.resolve();
       case 'checkpointDecision':
         return this.#checkpointDecision.resolve(message.isAgreed);
       case 'validationDecision':
@@ -350,6 +353,7 @@ class Compute {
       stopAfter: () => lastStepOf(stopGate),
       stopAndFail: (error) =>
         this.#post({ kind: 'stopAndFail', failure: failureOf(error, this.#stepsDone, this.#module) }),
+      rowsStored: () => this.#rowsStored?.promise,
       reportValidation: (measured) => this.#requestDecision(measured),
     });
     this.#post(finished);
@@ -398,6 +402,7 @@ class Compute {
 
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
+    if (message.kind === 'rowResults') this.#rowsStored = Promise.withResolvers();
     if (message.kind === 'checkpoint' || message.kind === 'best') this.#stateLock.acquire();
     this.#port.postMessage(packMessage(message));
   }

@@ -44,7 +44,7 @@ export class Completions {
 
   /** Compiles the decoder, unless it is compiled already. */
   async prepare(): Promise<void> {
-    this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
+    this.#planned ??= await this.#evaluator.whileDelayed(plan(this.#training));
   }
 
   /**

@@ -24,7 +24,7 @@ describe('Evaluator with sharded weights', () => {
       if (votes.length === 2) compiled.resolve('plan');
       return [1, 0, 0];
     });
-    assert.equal(await evaluator.whileCompiling(compiled.promise), 'plan');
+    assert.equal(await evaluator.whileDelayed(compiled.promise), 'plan');
     assert.deepEqual(votes.flat(), [0, 0, 1, 0, 0, 1]);
   });
 

@@ -33,8 +33,8 @@ export interface EvaluatorOptions {
 
 /** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
-/** How often a compiling rank tells the other ranks to keep waiting. Must be far below the all-reduce timeout. */
-const compilingVoteMs = 250;
+/** How often a delayed rank tells the other ranks to keep waiting. Must be far below the all-reduce timeout. */
+const delayedVoteMs = 250;
 
 /** A pass over this rank's shard of the validation data. */
 interface Pass {
@@ -63,9 +63,10 @@ export class Evaluator {
   /**
    * Evaluates this rank's shard with the current weights, without changing any training state. Call it only when no
    * all-reduce is in flight. Returns undefined if `isStopped` cancels the evaluation.
-   * @param onRows gets the results of each batch's rows, if the program has any
+   * @param onRows gets the results of each batch's rows, if the program has any. While it is pending, the evaluation
+   * runs at most one more batch.
    */
-  async evaluate(isStopped: () => boolean, onRows: (lines: Uint8Array) => void): Promise<MetricSum[] | undefined> {
+  async evaluate(isStopped: () => boolean, onRows: (lines: Uint8Array) => Promise<void>): Promise<MetricSum[] | undefined> {
     const { clock, warn, training, evaluation } = this.#options;
     const startedMs = clock();
     const pass = this.#begun ?? (await this.#read());
@@ -83,7 +84,7 @@ export class Evaluator {
         if (opened?.samples !== size) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
-          opened = this.open(size, await this.whileCompiling(this.#plannedFor(size)));
+          opened = this.open(size, await this.whileDelayed(this.#plannedFor(size)));
         }
         const outputsOfSamples: Float32Array[][] = [];
         for (const { inputs, members } of this.#passesOf(feeds, samples)) {
@@ -97,7 +98,7 @@ export class Evaluator {
         }
         if (indices !== undefined && outputsOfSamples.length > 0) {
           // The data thread works on a batch's results during the next pass.
-          await reporting;
+          if (reporting !== undefined) await this.whileDelayed(reporting);
           const results = outputsOfSamples.map((outputs, at) => ({ index: indices[at]!, outputs }));
           reporting = training.data.rowResults?.(results).then(onRows);
           reporting?.catch(() => {});
@@ -111,7 +112,7 @@ export class Evaluator {
         }
         await turn(); // lets the main thread's messages arrive
       }
-      await reporting;
+      if (reporting !== undefined) await this.whileDelayed(reporting);
     } finally {
       opened?.close();
       await pass.chunks.return?.();
@@ -161,15 +162,15 @@ export class Evaluator {
   }
 
   /**
-   * Awaits a compilation that only some ranks need. If weights are sharded, the other ranks meanwhile wait for this
-   * rank in an all-reduce. To keep them from timing out, this rank regularly joins that all-reduce and reports that it
-   * is still compiling.
+   * Awaits something that delays only some ranks, such as a compilation. Call it only between passes. If weights are
+   * sharded, the other ranks meanwhile wait for this rank in an all-reduce. To keep them from timing out, this rank
+   * regularly joins that all-reduce and reports that it is still delayed.
    */
-  async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
-    if (this.#options.training.gathers === undefined) return await compiling;
-    const done = compiling.then(() => true);
-    while (!(await Promise.race([done, sleep(compilingVoteMs, false)]))) this.#sumVotes({ isCompiling: true });
-    return await compiling;
+  async whileDelayed<T>(pending: Promise<T>): Promise<T> {
+    if (this.#options.training.gathers === undefined) return await pending;
+    const done = pending.then(() => true);
+    while (!(await Promise.race([done, sleep(delayedVoteMs, false)]))) this.#sumVotes({ isDelayed: true });
+    return await pending;
   }
 
   /**
@@ -180,16 +181,16 @@ export class Evaluator {
     if (this.#options.training.gathers === undefined) return { hasBatch, isStopped };
     for (;;) {
       const vote = this.#sumVotes({ hasBatch, isStopped });
-      if (!vote.isCompiling) return vote;
+      if (!vote.isDelayed) return vote;
     }
   }
 
-  #sumVotes({ hasBatch = false, isStopped = false, isCompiling = false }) {
+  #sumVotes({ hasBatch = false, isStopped = false, isDelayed = false }) {
     const { training, context } = this.#options;
     const { validationVote } = shardingOf(training.buckets)!;
-    context.reducer.submitValues(validationVote, Float32Array.from([hasBatch, isStopped, isCompiling], Number));
-    const [batches, stops, compilations] = context.reducer.awaitValues(validationVote);
-    return { hasBatch: batches !== 0, isStopped: stops !== 0, isCompiling: compilations !== 0 };
+    context.reducer.submitValues(validationVote, Float32Array.from([hasBatch, isStopped, isDelayed], Number));
+    const [batches, stops, delays] = context.reducer.awaitValues(validationVote);
+    return { hasBatch: batches !== 0, isStopped: stops !== 0, isDelayed: delays !== 0 };
   }
 
   async close(): Promise<void> {

@@ -77,7 +77,11 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
     const step = trainer.completedSteps;
     const isStopping = () => canDeferValidation(step, job) && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
-    const measures = await evaluator.evaluate(isStopping, (lines) => post({ kind: 'rowResults', step, lines }));
+    const postRows = async (lines: Uint8Array) => {
+      await job.rowsStored?.();
+      post({ kind: 'rowResults', step, lines });
+    };
+    const measures = await evaluator.evaluate(isStopping, postRows);
     // Skip generating text if the evaluation was stopped, in which case `measures` is undefined. With sharded weights,
     // generating text needs all ranks. No rank skips it alone, because the ranks agreed on whether to stop.
     if (measures !== undefined) await generate(step, isFirst || step >= steps);
