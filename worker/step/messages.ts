@@ -94,8 +94,8 @@ export interface RunRequest {
   /** Asks all ranks to stop, and fails the attempt with `error` once they have saved a checkpoint. */
   stopAndFail?: (error: Error) => void;
   /**
-   * Resolves once rank 0 has stored the latest `rowResults` event. The next one is posted only then, so that no queue on
-   * the way grows with the rows. It must not depend on any rank's compute thread, which may be blocked in a collective.
+   * Resolves once rank 0 has stored the latest `rowResults` event. The next one is posted only then, so that no queue
+   * grows with the rows. It must not depend on any rank's compute thread, which may be blocked in a collective.
    */
   rowsStored?: () => Promise<void> | undefined;
   /**

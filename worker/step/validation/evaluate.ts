@@ -66,7 +66,10 @@ export class Evaluator {
    * @param onRows gets the results of each batch's rows, if the program has any. While it is pending, the evaluation
    * runs at most one more batch.
    */
-  async evaluate(isStopped: () => boolean, onRows: (lines: Uint8Array) => Promise<void>): Promise<MetricSum[] | undefined> {
+  async evaluate(
+    isStopped: () => boolean,
+    onRows: (lines: Uint8Array) => Promise<void>,
+  ): Promise<MetricSum[] | undefined> {
     const { clock, warn, training, evaluation } = this.#options;
     const startedMs = clock();
     const pass = this.#begun ?? (await this.#read());
