@@ -279,8 +279,8 @@ function defineCommands(program: Command) {
     )
       .argument(
         '<source>',
-        'a job name. It stands for its latest local run, or else for the job on the cluster; with --context or ' +
-          '--namespace, only for the job on the cluster',
+        'a job name. It stands for its latest successful local run, or without local runs for the job on the ' +
+          'cluster; with --context or --namespace, only for the job on the cluster',
       )
       .option('--output <dir>', 'parent of the directory', string, '.')
       .addOption(context)

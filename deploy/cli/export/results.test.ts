@@ -1,7 +1,16 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  lutimesSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
@@ -32,7 +41,10 @@ describe('hayate results', () => {
       mkdirSync(join(root, '.hayate/work/default'));
       symlinkSync('../.uid/u', join(root, '.hayate/work/default/job'));
     });
-    const terminal = () => ({ cwd: root, write: () => {} }) as unknown as Terminal;
+    let notices: string;
+    beforeEach(() => (notices = ''));
+    const terminal = () =>
+      ({ cwd: root, write: () => {}, writeError: (text: string) => (notices += text) }) as unknown as Terminal;
     const fetch = () => fetchResults({ source: 'job', output: '.' }, terminal(), signal, { KUBECONFIG: root });
 
     it("leaves no earlier job's rows beside a report that has none", async () => {
@@ -50,6 +62,39 @@ describe('hayate results', () => {
       put('.hayate/work/.uid/u/reports/0.json', JSON.stringify({ steps: 1, privatePage: join(root, 'gone/r.html') }));
       await assert.rejects(fetch(), /gone has no report/);
       assert.ok(existsSync(earlier));
+    });
+
+    /** Adds a run that began `hours` after the first. Only a run that has succeeded has a final report. */
+    function addRun(hours: number, report?: object): void {
+      const work = `.hayate/runs/run-${hours}/work`;
+      const link = join(root, work, 'default/job');
+      mkdirSync(join(root, work, '.uid/u'), { recursive: true });
+      mkdirSync(dirname(link));
+      symlinkSync('../.uid/u', link);
+      const began = new Date(Date.now() + hours * 3_600_000);
+      lutimesSync(link, began, began);
+      if (report !== undefined) put(`${work}/.uid/u/reports/0.json`, JSON.stringify(report));
+    }
+    const reportWith = (page: string) => ({ steps: 0, privatePage: put(`${page}/report.html`, page) });
+    const copiedPage = () => readFileSync(join(root, 'job-results/report.html'), 'utf8');
+
+    it('takes the latest run that has succeeded, and says so if that is not the latest run', async () => {
+      addRun(1, reportWith('first'));
+      addRun(2, reportWith('second'));
+      assert.deepEqual([await fetch(), copiedPage(), notices], [0, 'second', '']);
+      rmSync(join(root, 'job-results'), { recursive: true });
+      addRun(3);
+      addRun(4);
+      assert.deepEqual([await fetch(), copiedPage()], [0, 'second']);
+      assert.match(notices, /^job: .*latest run, \S+run-4, has not succeeded.* earlier run \S+run-2\n$/);
+    });
+
+    it('takes no earlier results in place of a run that has succeeded without any', async () => {
+      addRun(1, reportWith('first'));
+      addRun(2, { steps: 1 });
+      await assert.rejects(fetch(), /its latest run, \S+run-2, has written none/);
+      addRun(3);
+      await assert.rejects(fetch(), /its latest successful run, \S+run-2, has written none/);
     });
   });
 

@@ -46,18 +46,36 @@ async function* locate(
 ): AsyncGenerator<{ directory: string; files: RemoteFiles }> {
   const { source: name, context, namespace } = request;
   const { cwd } = lookup.terminal;
-  const [run] = (context ?? namespace) === undefined ? runsOf(name, join(cwd, defaultDirectory)) : [];
-  if (run !== undefined) {
-    const local = jobInRun(name, run);
-    const page = local.report?.privatePage;
-    const shown = page === undefined || isS3Url(page) ? page : displayPath(page, cwd);
-    await refuseIfNewerOnCluster(name, local, shown === undefined ? 'it has no results' : `see ${shown}`, lookup);
-    const problem = local.report === undefined ? 'has not succeeded' : 'has written none';
-    if (page === undefined) throw noResults(name, `its latest run, ${displayPath(run, cwd)}, ${problem}`);
-    return yield { directory: dirname(page), files: storedFiles };
-  }
+  const runs = (context ?? namespace) === undefined ? runsOf(name, join(cwd, defaultDirectory)) : [];
+  if (runs.length > 0) return yield { directory: await localDirectory(name, runs, lookup), files: storedFiles };
   for await (const stored of clusterJob(request, undefined, lookup)) {
     if ('url' in stored) yield { directory: stored.url, files: storedFiles };
     else yield { directory: jobDirectoryOf(stored.job), files: filesOnVolume(stored.run) };
   }
+}
+
+/**
+ * Returns the job's own directory in the latest run in which it has succeeded.
+ * @param runs newest first
+ * @throws CommandError if that run has no results, or if the cluster has a newer job
+ */
+async function localDirectory(name: string, runs: readonly string[], lookup: Lookup): Promise<string> {
+  const { terminal } = lookup;
+  const jobs = runs.map((run) => jobInRun(name, run));
+  const latest = jobs[0]!;
+  const chosen = jobs.find(({ report }) => report !== undefined) ?? latest;
+  const page = chosen.report?.privatePage;
+  const shown = page === undefined || isS3Url(page) ? page : displayPath(page, terminal.cwd);
+  await refuseIfNewerOnCluster(name, chosen, shown === undefined ? 'it has no results' : `see ${shown}`, lookup);
+
+  const unsuccessful = `its latest run, ${displayPath(latest.run, terminal.cwd)}, has not succeeded`;
+  if (chosen.report === undefined) throw noResults(name, unsuccessful);
+  const chosenRun = displayPath(chosen.run, terminal.cwd);
+  const described = chosen === latest ? 'latest run' : 'latest successful run';
+  if (page === undefined) throw noResults(name, `its ${described}, ${chosenRun}, has written none`);
+  if (chosen !== latest)
+    terminal.writeError(
+      `${name}: warning: ${unsuccessful}, so these are the results of the earlier run ${chosenRun}\n`,
+    );
+  return dirname(page);
 }
