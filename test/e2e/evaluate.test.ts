@@ -70,6 +70,44 @@ describe('hayate evaluate @e2e', function () {
     assertClose((await metricsOf('evaluate', 'labels.yaml', '--best'))['loss'], Math.min(...losses));
   });
 
+  it('warns if the best model is that of step 0, with advice that works', async () => {
+    const untrained = /warning +the best model of job labels is that of step 0.* leave out --best/;
+    const evaluate = (...args: string[]) => hayate(root, work, 'evaluate', 'labels.yaml', ...args);
+    const trained = await metricsOf('run', 'labels.yaml', ...set('learningRate=5', 'validationEverySteps=2'));
+    assert.match(await evaluate('--best'), untrained);
+    const ofLast = await evaluate();
+    assert.doesNotMatch(ofLast, /step 0/);
+    assert.ok(ofLast.includes(`validation  loss ${trained['loss']!.toPrecision(3)}`), ofLast);
+
+    const helped = await hayate(
+      root,
+      work,
+      'run',
+      'labels.yaml',
+      ...set('validationData=./labels.jsonl', 'validationSplit=null', 'validationEverySteps=2'),
+    );
+    assert.doesNotMatch(helped, /did not help/);
+    assert.doesNotMatch(await evaluate('--best'), /is that of step 0/);
+  });
+
+  it('warns of an overlap only if the model has trained on the data, with advice that works', async () => {
+    const overlap = /warning +\d+ of the \d+ validation rows or images may have been trained on/;
+    const evaluate = (...args: string[]) =>
+      hayate(root, work, 'evaluate', 'labels.yaml', '--model', 'job:other', ...args);
+    const rows = readFileSync(path.join(work, 'labels.jsonl'), 'utf8');
+    const otherRows = rows.replaceAll('"text": "', '"text": "sunsunsun');
+    writeFileSync(path.join(work, 'other.jsonl'), otherRows);
+    const otherData = set('data=./other.jsonl');
+    const smallSplit = set('validationSplit=1');
+    await metricsOf('run', 'labels.yaml', '--set', 'metadata.name=other', ...otherData, ...smallSplit);
+    assert.doesNotMatch(await evaluate(), /trained on/);
+    assert.match(await evaluate(...otherData), overlap);
+    assert.doesNotMatch(await evaluate(...otherData, ...smallSplit), /trained on/);
+
+    writeFileSync(path.join(work, 'other.jsonl'), otherRows + rows);
+    assert.match(await evaluate(...otherData), overlap);
+  });
+
   const continued = set('model=job:stage', 'lora={}');
   async function trainAfterAdapter() {
     await metricsOf('run', 'stage.yaml', ...set('model=./base'));

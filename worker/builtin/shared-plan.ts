@@ -47,14 +47,14 @@ export async function planOf(parameters: object, decide: (kept: DataPlan) => Pro
 /** Whether the job has `steps: 0`. Only the function that decides the plan can ask. */
 export const onlyEvaluates = (): boolean => dataScope().length?.steps === 0;
 
-/** Returns the digests for the export of a job that trains, or the rows that an evaluation scores. */
+/** Returns the digests of the sources. For an evaluation, it also returns the rows to score. */
 export function planOfContent(
   parameters: Parameters<typeof planEvaluatedRows>[0],
   model: PretrainedModel,
   contentDigests: string[],
 ): Pick<DataPlan, 'contentDigests' | 'evaluated'> {
   if (!onlyEvaluates()) return { contentDigests };
-  return { evaluated: planEvaluatedRows(parameters, contentDigests, internalsOf(model).lineage) };
+  return { contentDigests, evaluated: planEvaluatedRows(parameters, contentDigests, internalsOf(model).lineage) };
 }
 
 /** Returns the split for the job's warnings and checkpoints, and adds it to the summary if it was adjusted. */

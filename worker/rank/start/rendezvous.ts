@@ -191,7 +191,7 @@ async function resume(
   const steps = totalSteps(config.training, built.datasetSize, loaded.state);
   const identity = withDuration({ ...program, ...loaded.baseFiles }, steps);
   const { state, history, warnings, bestReset } = applyResume(attempt, loaded, identity, built.monitor);
-  warnings.push(...(await reviewEarlierWork(attempt, built, loaded, bestReset)));
+  warnings.push(...(await reviewEarlierWork(attempt, { ...built, identity }, loaded, bestReset)));
   const isReplacing = state.step === 0 || (loaded.otherJob !== undefined && loaded.otherJob.name !== config.job.name);
   if (isReplacing) warnings.push(...((await saver?.warnOfEarlierModel(config.job, loaded.otherJob?.jobUid)) ?? []));
   for (const { message } of warnings) log.warn(message);

@@ -4,10 +4,11 @@ import { keepBest } from '../../checkpoint/best.ts';
 import { resultOf } from '../../checkpoint/earlier-model.ts';
 import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { earlierJob } from '../../checkpoint/jobs.ts';
-import type { BuildSummary } from '../../compile/summary.ts';
+import type { IdentifiedBuild } from '../../compile/summary.ts';
 import { overlapProblem } from '../../data/content-split.ts';
 import { lineageOf } from '../../program/pretrained.ts';
 import type { Context } from '../context.ts';
+import { lowestSeenHash, untrainedBestModel } from './evaluated-model.ts';
 import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory, type Restored } from './restore.ts';
 
@@ -18,16 +19,18 @@ import { checkpointDirectory, type Restored } from './restore.ts';
  */
 export async function reviewEarlierWork(
   context: Context,
-  built: BuildSummary,
+  built: IdentifiedBuild,
   restored: Restored,
   bestReset: string | undefined,
 ): Promise<Warning[]> {
   if (restored.outcome !== undefined) return [];
   const isFirstStart = restored.state.step === 0 || restored.otherJob !== undefined;
-  // This warning is only advice, so a job must not fail because the files of another job are unreadable.
+  // These warnings are only advice, so a job must not fail because the files of another job are unreadable.
   const unfinished = isFirstStart ? await unfinishedJob(context, restored).catch(() => []) : [];
+  const source = built.model?.pretrained?.source;
+  const untrained = await untrainedBestModel(source, checkpointDirectory(context), jobStorage(context)).catch(() => []);
   const kept = bestReset === undefined ? [] : [await keepEarlierBest(context, restored, bestReset)];
-  return [...unfinished, ...kept, ...validationOverlap(built, restored)];
+  return [...unfinished, ...untrained, ...kept, ...validationOverlap(built, restored)];
 }
 
 /**
@@ -67,8 +70,17 @@ async function keepEarlierBest(context: Context, { otherJob }: Restored, change:
   return { reason: 'BestModelReset', message };
 }
 
-function validationOverlap({ split, model }: BuildSummary, { history }: Restored): Warning[] {
-  const ofEarlierStages = lineageOf(model?.pretrained?.config ?? {}).lowestTrainedHash ?? 1;
-  const message = split && overlapProblem(split, Math.min(history?.lowestTrainedHash ?? 1, ofEarlierStages));
+function validationOverlap({ split, model, identity }: IdentifiedBuild, { history }: Restored): Warning[] {
+  if (split === undefined) return [];
+  const lineage = lineageOf(model?.pretrained?.config ?? {});
+  const { evaluated, contentDigests = [] } = identity.dataPlan ?? {};
+  const digests = contentDigests.filter((_, source) => evaluated?.uses[source] === 'heldOut');
+  // A stage often trains on the rows of an earlier one in another form, such as pairs made from chats. It therefore
+  // assumes that any source is known. An evaluation goes by the model's record, as it does to choose its rows.
+  const ofEarlierStages =
+    evaluated === undefined
+      ? (lineage.lowestTrainedHash ?? 1)
+      : lowestSeenHash(lineage, { digests, validatedHashes: split.validatedHashes });
+  const message = overlapProblem(split, Math.min(history?.lowestTrainedHash ?? 1, ofEarlierStages));
   return message === undefined ? [] : [{ reason: 'ValidationOverlap', message }];
 }
