@@ -27,6 +27,7 @@ const maxBlockElements = maxMaskElements / 2;
 const attentionsOf = ({ nodes }: Graph) => nodes.filter(({ kernel }) => kernel === 'Attention');
 const isPacked = ({ inputs, attrs }: Pick<Call, 'inputs' | 'attrs'>) =>
   'positions' in inputs && !('mask' in inputs) && attrs['causal'] === true;
+const isMasked = ({ inputs }: Call) => 'mask' in inputs || 'positions' in inputs;
 
 /** The largest number of query heads in a graph's fused attention. 0 if it has none. */
 export function headCountOf(graph: Graph): number {
@@ -45,8 +46,8 @@ export function queryBlockCountOf(graph: Graph): number | undefined {
  * Runs each attention and its gradient in loops, so that only a part of its temporaries is in memory:
  *
  * - Groups of heads are independent, and each needs only its share of cuDNN's workspace, or of the scores.
- * - Packed rows are kept apart by a mask of queries × keys, and a block of queries needs only its own part of the mask.
- *   cuDNN then also computes the scores that a causal mask hides, so blocks double the attention's arithmetic.
+ * - Padding and other packed rows are hidden by a mask of queries × keys, and a block of queries needs only its own part
+ *   of the mask. cuDNN then also computes the scores that a causal mask hides, which doubles a decoder's attention.
  * @param headGroups the largest number of groups. The groups are of equal size, so there may be fewer.
  * @param gpu if it is set, a mask that would be too large for cuDNN gets more blocks than `queryBlocks`
  */
@@ -67,10 +68,10 @@ export function splitAttention(
 
 /** Raises the number of blocks where cuDNN would otherwise get a mask that is too large. */
 function safeBlockCountOf(call: Call, values: readonly TensorType[], blocks: number, gpu: AttentionTarget): number {
-  if (!isPacked(call)) return blocks;
+  if (!isMasked(call)) return blocks;
   const shapes = mapInputs(call, (id) => values[id]!) as AttentionShapes;
-  const [samples, length] = shapes.q.shape as [number, number];
-  const maskElements = samples * length ** 2;
+  const [samples, queries] = shapes.q.shape as [number, number];
+  const maskElements = samples * queries * shapes.k.shape[1]!;
   if (maskElements <= maxMaskElements) return blocks;
   const choice = chooseAttention(shapes, call.attrs, gpu);
   const hasMask = blocks > 1 || (choice.kernel === 'cudnn' && choice.masking === 'bias');
@@ -89,7 +90,7 @@ function byHeads(call: Call, values: readonly TensorType[], maxGroups: number, q
 }
 
 function byQueries(call: Call, values: readonly TensorType[], blocks: number): Call | undefined {
-  if (blocks === 1 || !isPacked(call)) return undefined;
+  if (blocks === 1 || !isMasked(call)) return undefined;
   const length = values[call.inputs['q'] as number]!.shape[1]!;
   // With a mask, cuDNN needs an even number of queries.
   const size = Math.min(length, 2 * Math.ceil(length / blocks / 2));
@@ -99,7 +100,11 @@ function byQueries(call: Call, values: readonly TensorType[], blocks: number): C
     inputs: { ...whole.inputs, firstQuery: 0 },
     attrs: { ...whole.attrs, maxDocuments: undefined },
   });
-  return inLoop(call, values, { axes: queryAxes, length, size }, (body) => ({
+  // A query of an encoder also attends to later keys, so its block must know where the rows of all keys begin.
+  const { positions } = call.inputs;
+  const needsKeyPositions = positions !== undefined && call.attrs['causal'] !== true;
+  const inputs = needsKeyPositions ? { ...call.inputs, keyPositions: positions } : call.inputs;
+  return inLoop({ ...call, inputs }, values, { axes: queryAxes, length, size }, (body) => ({
     ...body,
     calls: body.calls.map(ofBlock),
   }));

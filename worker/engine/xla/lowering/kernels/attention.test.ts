@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { splitAttention } from '../../../../compile/chunks/split-attention.ts';
 import type { Computation, TensorType } from '../../../computation.ts';
 import { generator } from '../../../random.ts';
 import { elementsOf } from '../../../tensor.ts';
@@ -237,6 +238,37 @@ describe('the choice of an attention kernel', () => {
   }
 });
 
+describe('a mask for cuDNN', () => {
+  const hopper = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9, deterministic: false } as const;
+  const long = { queries: 32_768, keys: 32_768, keyHeads: 2, headSize: 64 };
+
+  /** The elements of the mask in each of cuDNN's calls. */
+  function maskSizes(problem: Problem, headGroups = 1): number[] {
+    const { text, notes } = lowerComputation(splitAttention(computationOf(problem), headGroups, 1, hopper), hopper);
+    assert.deepEqual(notes, []);
+    const masks = text.matchAll(/fmhaScaleBias.*tensor<4x1x(\d+)x(\d{4,})xbf16>/g);
+    return [...masks].map(([, queries, keys]) => batch * Number(queries) * Number(keys));
+  }
+
+  for (const variant of [
+    { masked: true },
+    { masked: true, causal: true, window: 100 },
+    { masked: true, queries: 4096, keys: 262_144 },
+    { packed: true },
+    { packed: true, causal: true },
+  ])
+    it(`is built in blocks if it has more than 2³¹ elements, with ${JSON.stringify(variant)}`, () => {
+      for (const headGroups of [1, 4])
+        assert.deepEqual(maskSizes({ ...long, ...variant }, headGroups), [2 ** 30, 2 ** 30]);
+    });
+
+  it('stays whole up to 2³¹ elements, as does attention without a mask', () => {
+    assert.deepEqual(maskSizes({ ...long, masked: true, queries: 16_384 }), [2 ** 31, 2 ** 31]);
+    const unmasked = computationOf({ ...long, causal: true });
+    assert.equal(splitAttention(unmasked, 1, 1, hopper), unmasked);
+  });
+});
+
 describe('plain attention @native', () => {
   let client: PjrtClient;
   before(function () {
@@ -266,6 +298,30 @@ describe('plain attention @native', () => {
       }
     }).timeout(120_000);
   }
+
+  for (const variant of [
+    { masked: true, sinks: true },
+    { masked: true, causal: true },
+    { masked: true, causal: true, queries: 9 },
+    { masked: true, causal: true, window: 2 },
+    { packed: true },
+    { packed: true, causal: true, window: 3 },
+  ]) {
+    it(`matches the formula in blocks of queries, with ${JSON.stringify(variant)}`, () => {
+      const problem = { queries: 7, keys: 7, keyHeads: 2, headSize: 2, ...variant };
+      const inBlocks = splitAttention(computationOf(problem), 1, 4);
+      assert.ok(inBlocks.calls.every(({ kernel }) => !kernel.startsWith('Attention')));
+      const { outputs } = run(client, problem, 'float32', inBlocks);
+      reference(problem).forEach((values, at) => assertClose(outputs[at]!.data, values, 1e-5, names[at]));
+    }).timeout(120_000);
+  }
+
+  it('gives the same in blocks of queries as in the tiles of packed rows', () => {
+    const problem = { queries: 300, keys: 300, keyHeads: 2, headSize: 2, packed: true };
+    const inBlocks = run(client, problem, 'float32', splitAttention(computationOf(problem), 1, 2));
+    const inTiles = run(client, problem, 'float32');
+    inTiles.outputs.forEach(({ data }, at) => assertClose(inBlocks.outputs[at]!.data, data, 1e-5, names[at]));
+  }).timeout(120_000);
 
   // The tests above compare the lowering for a whole batch, which GPUs always get, with the formula.
   for (const variant of [

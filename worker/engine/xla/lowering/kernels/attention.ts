@@ -34,8 +34,11 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { PackedDocuments } from './packed-documents.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
-/** If `firstQuery` is set, `q` and `positions` are a block of a packed sequence, which begins at that index. */
-type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks' | 'firstQuery'>;
+/**
+ * If `firstQuery` is set, `q` and `positions` are a block of a sequence, which begins at that index. If such a block is
+ * packed and not causal, `keyPositions` has the positions of the whole sequence.
+ */
+type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks' | 'firstQuery' | 'keyPositions'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
 /** The score of a masked key, used instead of -Infinity. It is a power of two, so cuDNN scales it without rounding. */
@@ -60,15 +63,23 @@ function documentBias(positions: Tensor, causal: boolean): Tensor {
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
+/** Whether each query of a block attends to each key. The result is [B, T, S]. */
+function visibleInBlock(inputs: AttentionInputs, { causal, window }: AttentionAttrs, firstQuery: Tensor): Tensor {
+  const { q, k, mask, positions, keyPositions } = inputs;
+  const shape = [sizeOf(q, 0), sizeOf(q, 1), sizeOf(k, 1)];
+  const distance = add(distances(q, shape), firstQuery);
+  const isUnmasked = () => {
+    if (mask !== undefined) return broadcast(mask, shape, [0, 2]);
+    const ofQueries = broadcast(positions!, shape, [0, 1]);
+    if (causal) return compare(distance, '<=', ofQueries);
+    return compare(distance, '==', sub(ofQueries, broadcast(keyPositions!, shape, [0, 2])));
+  };
+  const isVisible = causal ? and(isUnmasked(), compare(distance, '>=', 0)) : isUnmasked();
+  return window === undefined ? isVisible : and(isVisible, compare(distance, '<', window));
+}
+
 /** cuDNN's causal mask and sliding window begin at query 0, so for a block of queries the bias applies both. */
-function withBiasOfBlock(operands: AttentionOperands, positions: Tensor, firstQuery: Tensor): AttentionOperands {
-  const { k, causal, window } = operands;
-  const shape = [...positions.shape, sizeOf(k, 1)];
-  const distance = add(distances(positions, shape), firstQuery);
-  const farthest = window === undefined ? positions : min(positions, window - 1);
-  const isNear = compare(distance, '<=', broadcast(farthest, shape, [0, 1]));
-  const isVisible = causal ? and(isNear, compare(distance, '>=', 0)) : isNear;
-  const bias = select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
+function withBiasOfBlock(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   return { ...operands, bias, causal: false, window: undefined };
 }
 
@@ -100,18 +111,21 @@ function applyMask(inputs: AttentionInputs, attrs: AttentionAttrs, choice: Atten
   const { q, k, v, mask, positions, firstQuery } = inputs;
   const { causal, scale, window, maxDocuments } = attrs;
   const unmasked: AttentionOperands = { q, k, v, causal, scale, window, bias: undefined };
+  const biasOf = (isVisible: Tensor) => select(isVisible, 0, q.builder.constant(maskedScore, 'f32'));
+  const inBlock = firstQuery && visibleInBlock(inputs, attrs, firstQuery);
   if (mask === undefined) {
     const zeroEmptyQueries = (x: Tensor) => x;
     if (positions === undefined) return { operands: unmasked, zeroEmptyQueries };
-    if (firstQuery) return { operands: withBiasOfBlock(unmasked, positions, firstQuery), zeroEmptyQueries };
+    if (inBlock) return { operands: withBiasOfBlock(unmasked, biasOf(inBlock)), zeroEmptyQueries };
     if (choice.kernel === 'cudnn' && choice.masking === 'offsets')
       return { operands: { ...unmasked, documents: new PackedDocuments(positions, maxDocuments!) }, zeroEmptyQueries };
     return { operands: withBias(unmasked, documentBias(positions, causal)), zeroEmptyQueries };
   }
-  const hasKeys = hasVisibleKeys(unmasked, mask);
-  const keyBias = select(mask, 0, q.builder.constant(maskedScore, 'f32'));
+  const keyBias = inBlock ? biasOf(inBlock) : stack([biasOf(mask)], 1);
+  const hasKeys = inBlock ? compare(reduce('max', keyBias, [2]), '==', 0) : hasVisibleKeys(unmasked, mask);
+  const bias = select(stack([hasKeys], 2), keyBias, 0);
   return {
-    operands: withBias(unmasked, select(stack([hasKeys], 2), stack([keyBias], 1), 0)),
+    operands: inBlock ? withBiasOfBlock(unmasked, bias) : withBias(unmasked, bias),
     zeroEmptyQueries: (x: Tensor) => select(broadcast(hasKeys, x.shape, [0, 1]), x, 0),
   };
 }
@@ -202,6 +216,7 @@ function runsInTiles(
     !causal &&
     inputs.positions !== undefined &&
     inputs.sinks === undefined &&
+    inputs.firstQuery === undefined &&
     sizeOf(inputs.q, 1) > 2 * tileTokens
   );
 }
