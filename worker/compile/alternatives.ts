@@ -5,7 +5,7 @@ import { elementsOf } from '../engine/tensor.ts';
 import { formatCount } from '../format.ts';
 import type { ShorterLength } from '../graph/example.ts';
 import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
-import { smallestWorldSize } from './budget/fewest-ranks.ts';
+import { maxAdvisedRanks, smallestWorldSize } from './budget/fewest-ranks.ts';
 import { usesLastResorts } from './budget/last-resorts.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
@@ -21,7 +21,7 @@ import { timeOfUpdate } from './update-operations.ts';
 
 /**
  * Estimates how many ranks the job needs to meet its memory budget. The job must have a budget. The estimate keeps the
- * batch size per rank and adds only whole pods. Returns undefined if no number of ranks is enough.
+ * batch size per rank and adds only whole pods. Returns undefined if no number of ranks worth advising is enough.
  */
 export async function fewestRanks(planner: Planner): Promise<number | undefined> {
   const { request, target, machine, search, traces } = planner;
@@ -46,7 +46,7 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
     const lostBytes = budgetBytes - other.machine.deviceBytes;
     return estimate!.deviceBytes + lostBytes;
   };
-  return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
+  return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes, maxRanks: maxAdvisedRanks(machine) });
 }
 
 /** A way to run the job on fewer pods. The global batch size stays the same. */

@@ -80,6 +80,20 @@ describe('Planner', function () {
     assert.ok(peakBytes(await plan({ budgetBytes, ...on(16) })) <= budgetBytes);
   });
 
+  it('advises no more ranks than 256, or than twice those of the job', async () => {
+    const on = (size: number) => ({ ranks: { worldSize: size } }) as const;
+    const advisedRanks = async (needed: number, worldSize: number) => {
+      const budgetBytes = await smallestBytes({ sharding: 'Full', ...on(needed) });
+      const refusal = await plan({ budgetBytes, ...on(worldSize) }).then(() => 'fits', String);
+      assert.match(refusal, /no plan fits .* raise memory\.budget/);
+      return /shard over about (\d+) ranks/.exec(refusal)?.[1];
+    };
+    assert.equal(await advisedRanks(2048, 4), undefined);
+    assert.equal(await advisedRanks(512, 4), undefined);
+    assert.equal(await advisedRanks(256, 4), '256');
+    assert.equal(await advisedRanks(512, 256), '512');
+  });
+
   it('needs less memory with every sharding than without, also without a budget', async () => {
     const cpu = (precision: 'float32' | 'bfloat16') => estimatedTarget({ device: 'cpu', precision }, true);
     const model: TrainingProgram['model'] = (tf) =>

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
-import { smallestWorldSize } from './fewest-ranks.ts';
+import { maxAdvisedRanks, smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { usesLastResorts } from './last-resorts.ts';
 import { StrategySearch } from './search.ts';
@@ -179,10 +179,18 @@ describe('smallestWorldSize', () => {
         const first = sizes.find(
           (size) => (size < ranksPerPod || size % ranksPerPod === 0) && peakAt(size) <= budgetBytes,
         );
-        assert.equal(await smallestWorldSize(async (size) => peakAt(size), { ranksPerPod, budgetBytes }), first);
+        const limits = { ranksPerPod, budgetBytes, maxRanks: sizes.length };
+        assert.equal(await smallestWorldSize(async (size) => peakAt(size), limits), first);
       },
     );
     await fc.assert(property, { numRuns: 30 });
+  });
+});
+
+describe('maxAdvisedRanks', () => {
+  it('needs no more than the 1,024 pods that the API accepts', () => {
+    assert.equal(maxAdvisedRanks({ worldSize: 800, ranksPerPod: 1 }), 1024);
+    assert.equal(maxAdvisedRanks({ worldSize: 800, ranksPerPod: 8 }), 1600);
   });
 });
 
