@@ -71,6 +71,8 @@ export const historySchema = z.object({
   lowestTrainedHash: z.number().optional(),
   /** The hyperparameters, as names and values. */
   recipe: z.record(z.string(), z.string()).optional(),
+  /** The lossy settings of the attempts before the one that `recipe` describes. See {@link lossySettingsOf}. */
+  earlierLossySettings: z.array(z.string()).optional(),
   predictions: predictions.optional(),
   memory: stepMemory.optional(),
   recycling: recyclingComparison.optional(),
@@ -79,6 +81,25 @@ export const historySchema = z.object({
   timeline: timeline.optional(),
 });
 export type History = z.output<typeof historySchema>;
+
+/** The names of two facts in `recipe`. */
+export const earlierModelFact = 'initial weights';
+export const versionFact = 'Hayate version';
+
+/** The lossy settings of all attempts of a run, each as `name: value`. */
+export function lossySettingsOf(history: History | undefined): string[] {
+  const { recipe = {}, earlierLossySettings = [] } = history ?? {};
+  const own = Object.entries(recipe).filter(([name]) => name.startsWith('communication.'));
+  return [...new Set([...earlierLossySettings, ...own.map(([name, value]) => `${name}: ${value}`)])].sort();
+}
+
+/** Returns `earlierLossySettings` for an attempt that resumes `earlier`. */
+export function lossySettingsAfter(earlier: History | undefined): History['earlierLossySettings'] {
+  // A recipe has listed its lossy settings for as long as it has named the version.
+  const isUnrecorded = earlier !== undefined && earlier.recipe?.[versionFact] === undefined;
+  const settings = isUnrecorded ? ['not recorded by an older version of Hayate'] : lossySettingsOf(earlier);
+  return settings.length === 0 ? undefined : settings;
+}
 
 const maxResizes = 100;
 

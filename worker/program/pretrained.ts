@@ -171,6 +171,8 @@ export interface Lineage {
   /** The same boundary for each source that a stage has trained on, by the digest of its rows. */
   trainedData?: Readonly<Record<string, number>> | undefined;
   numericLabels?: NumericLabels | undefined;
+  /** The lossy settings of `communication` that any stage has recorded, each as `name: value`. */
+  lossySettings?: readonly string[] | undefined;
 }
 
 /** What a classifier's training labels were, if its classes are numbers too. A label such as 1 can then be either. */
@@ -191,6 +193,7 @@ const lineageSchema = z.object({
   lowestTrainedHash: z.number().optional().catch(undefined),
   trainedData: z.record(z.string(), z.number()).optional().catch(undefined),
   numericLabels: numericLabelsSchema.optional().catch(undefined),
+  lossySettings: z.array(z.string()).optional().catch(undefined),
 });
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { History } from '../../checkpoint/history.ts';
 import { ChatTemplate } from '../../data/chat/chat-template.ts';
 import { textDataset } from '../../data/corpus/text-dataset.ts';
 import { openEngine } from '../../engine/open.ts';
@@ -63,6 +64,27 @@ describe('a merged export', function () {
         await readSafetensors(fixture(`${name}/model.safetensors`)),
       );
     });
+
+  it('passes on the lossy settings of all its attempts, through a lossless stage', async () => {
+    const history: History = {
+      job: 'first',
+      program: 'causal-lm',
+      workers: 2,
+      globalBatchSize: 2,
+      time: '2026-01-01T00:00:00Z',
+      spans: [],
+      validations: [],
+      recipe: { 'communication.gradientPrecision': 'BFloat16', seed: '1' },
+      earlierLossySettings: ['communication.quantization: Int4'],
+    };
+    const [first, second] = [join(folder, 'first'), join(folder, 'second')];
+    // The first stage exports an adapter, and the second a merged model.
+    await writeModel(first, { ...(await untrained(fixture('qwen2'))), history }, ['huggingface'], defaultStorage);
+    await merge(first, {}, second);
+    await merge(second);
+    const settings = 'communication.gradientPrecision: BFloat16, communication.quantization: Int4';
+    assert.ok(String(read('README.md')).includes(`| lossy settings of earlier stages | ${settings} |`));
+  });
 
   it("has every tokenizer file, and the user's chat template with the token that ends its turns", async () => {
     const base = withSpecialTokens();

@@ -1,3 +1,4 @@
+import { lossySettingsOf } from '../../checkpoint/history.ts';
 import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
@@ -186,11 +187,13 @@ function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => O
 function withLineage(config: PretrainedInfo['config'], given: Lineage, { history, identity }: TrainedModel) {
   const trained = [lineageOf(config), history].flatMap((each) => each?.lowestTrainedHash ?? []);
   const digests = identity?.dataPlan?.contentDigests;
+  const lossySettings = new Set([...(lineageOf(config).lossySettings ?? []), ...lossySettingsOf(history)]);
   const lineage = {
     ...given,
     lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained),
     trainedData: withTrainedData(lineageOf(config).trainedData, digests, history?.lowestTrainedHash),
     numericLabels: identity?.dataPlan?.task?.numericLabels,
+    lossySettings: lossySettings.size === 0 ? undefined : [...lossySettings].sort(),
   };
   const isEmpty = Object.values(lineage).every((value) => value === undefined);
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };

@@ -3,6 +3,7 @@ import { parse } from 'yaml';
 import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import type { AdapterSource, PretrainedInfo } from '../../program/pretrained.ts';
+import { licenseIn } from '../hugging-face/license.ts';
 import { modelCard } from './model-card.ts';
 
 const commit = 'a'.repeat(40);
@@ -48,7 +49,7 @@ describe('a model card', () => {
     const identity = { aspects, dataPlan: { sourceDigests: ['s1', 's2'] } } as unknown as JobIdentity;
     const card = modelCard({ ...pretrained, source }, history, { identity });
     for (const text of [
-      'license: "other"\nlicense_name: "research"',
+      '\nbase_model_license: "other"\nbase_model_license_name: "research"\n',
       '| base model | the model of job sft (UID uid-1, weights abc123) |',
       '| license of the base model | research |',
       '| digest of each data source | s1, s2 |\n| digest of the training data | d1 |',
@@ -56,6 +57,34 @@ describe('a model card', () => {
     ])
       assert.ok(card.includes(text), text);
     assert.doesNotMatch(card, /\/secret/);
+  });
+
+  it("chooses no license for the user's model, but passes that of its base model on to the next stage", () => {
+    const license = { id: 'other', name: 'research' };
+    const card = modelCard({ ...pretrained, source: { name: 'Qwen/Qwen3-8B', commit, license } }, history);
+    assert.deepEqual([metadataOf(card).license, metadataOf(card).license_name], [undefined, undefined]);
+    assert.deepEqual(licenseIn(card), license);
+    assert.deepEqual(licenseIn(card.replace('---\n', '---\nlicense: mit\n')), { id: 'mit' });
+  });
+
+  it('lists the lossy settings of earlier attempts and stages', () => {
+    const [int4, bfloat16] = ['communication.quantization: Int4', 'communication.gradientPrecision: BFloat16'];
+    const config = { ...pretrained.config, _hayate: { lossySettings: [bfloat16] } };
+    const card = modelCard({ ...pretrained, config }, { ...history, earlierLossySettings: [int4] });
+    assert.ok(card.includes(`| lossy settings of earlier attempts | ${int4} |`), card);
+    assert.ok(card.includes(`| lossy settings of earlier stages | ${bfloat16} |`), card);
+    assert.doesNotMatch(modelCard(pretrained, history), /lossy/);
+  });
+
+  it('does not imply that an earlier stage was lossless if that stage has passed on no settings', () => {
+    const ofJob = { name: '/volume/models/default/sft', job: 'sft' };
+    for (const card of [
+      modelCard({ ...pretrained, source: ofJob }, history),
+      modelCard({ ...pretrained, source: { name: 'Qwen/Qwen3-8B', adapter: ofJob as AdapterSource } }, history),
+      modelCard({ ...pretrained, config: { ...pretrained.config, _hayate: { base: pretrained.source } } }, history),
+      modelCard(pretrained, { ...history, recipe: { 'initial weights': 'the model of job sft' } }),
+    ])
+      assert.ok(card.includes('| lossy settings of earlier stages | see the records of those stages |'), card);
   });
 
   it('has the base model, the data, the settings and the final metrics', () => {

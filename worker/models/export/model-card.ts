@@ -1,13 +1,15 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
-import type { History } from '../../checkpoint/history.ts';
+import { earlierModelFact, type History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { formatInteger, formatMetric } from '../../format.ts';
 import {
   describeJobModel,
   exportsAdapter,
   hubBaseOf,
+  lineageKey,
+  lineageOf,
   type PretrainedInfo,
   type PretrainedSource,
 } from '../../program/pretrained.ts';
@@ -75,6 +77,20 @@ function dataDigests(identity: JobIdentity | undefined): Record<string, string> 
   return Object.fromEntries(Object.entries(digests).filter(([, digest]) => digest !== ''));
 }
 
+/** The recipe has only the settings of the last attempt, but whatever trained before it has shaped the weights too. */
+function earlierLossySettings(pretrained: PretrainedInfo | undefined, history: History | undefined) {
+  const { source, config = {} } = pretrained ?? {};
+  const earlierJob = source?.job ?? source?.adapter?.job ?? history?.recipe?.[earlierModelFact];
+  const hasEarlierStage = earlierJob !== undefined || config[lineageKey] !== undefined;
+  // A stage may have been lossy without passing that on, for example if an older version has exported it.
+  const ofStages = lineageOf(config).lossySettings?.join(', ') ?? 'see the records of those stages';
+  const ofAttempts = history?.earlierLossySettings?.join(', ');
+  return {
+    ...(ofAttempts && { 'lossy settings of earlier attempts': ofAttempts }),
+    ...(hasEarlierStage && { 'lossy settings of earlier stages': ofStages }),
+  };
+}
+
 /** Returns a run's base model, adapter and settings as a name-value record. Secrets and file locations are removed. */
 export function publicRecipe(
   pretrained: PretrainedInfo | undefined,
@@ -94,6 +110,7 @@ export function publicRecipe(
     ...(source?.adapter && { 'initial adapter': describeSource(source.adapter) }),
     ...(adapter && { adapter: `LoRA of rank ${rank}, with alpha ${alpha} and dropout ${dropout}` }),
     ...Object.fromEntries(settings),
+    ...earlierLossySettings(pretrained, history),
     ...dataDigests(identity),
   });
 }
@@ -112,8 +129,9 @@ export function modelCard(
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {
     library_name: isAdapter ? 'peft' : 'transformers',
-    license: pretrained.source?.license?.id,
-    license_name: pretrained.source?.license?.name,
+    // Only the user can choose this model's own `license`.
+    base_model_license: pretrained.source?.license?.id,
+    base_model_license_name: pretrained.source?.license?.name,
     pipeline_tag: pipelineTag(pretrained),
     base_model: base,
     base_model_relation: base && (isAdapter ? 'adapter' : 'finetune'),

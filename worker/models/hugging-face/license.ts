@@ -7,15 +7,19 @@ type License = NonNullable<ModelLocation['license']>;
 const cardName = 'README.md';
 const maxMetadataBytes = 256 << 10;
 
-/** Reads the license from the YAML at the start of a model card. A list of licenses gives its first. */
+/**
+ * Reads the license from the YAML at the start of a model card. A list of licenses gives its first. An export whose
+ * user has chosen no license gives that of its own base model.
+ */
 export function licenseIn(card: string): License | undefined {
   const [, metadata = ''] = /^\uFEFF?\s*---\r?\n(.*?)^---/ms.exec(card) ?? [];
   const valueOf = (key: string) =>
     new RegExp(String.raw`^${key}:[\s["'-]{0,40}(?!null\b)(\w[\w.+-]{0,99})["']?[ \t]*(?:[,\]#]|$)`, 'm').exec(
       metadata,
     )?.[1];
-  const id = valueOf('license');
-  const name = valueOf('license_name');
+  const key = valueOf('license') === undefined ? 'base_model_license' : 'license';
+  const id = valueOf(key);
+  const name = valueOf(`${key}_name`);
   return id === undefined ? undefined : { id, ...(name !== undefined && { name }) };
 }
 

@@ -5,11 +5,13 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { FinalReport, Network, Straggler, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { samplesOfRank, splitBatch } from '@hayate/crds/world-size.ts';
 import {
+  earlierModelFact,
   withStep as extendCurve,
   type History,
   type Predictions,
   type Span,
   type ValidationResult,
+  versionFact,
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
@@ -89,6 +91,7 @@ export interface Run {
   spans: readonly Span[];
   validations: readonly ValidationResult[];
   resizes?: History['resizes'];
+  earlierLossySettings?: History['earlierLossySettings'];
   lowestTrainedHash?: number;
   firstJobUid?: string;
   mlflowRun?: string;
@@ -279,8 +282,6 @@ export function sentBytesOf({ agreed, rank, submissions = [] }: Run): SentBytes[
   return agreed === undefined ? [] : sentBytes(agreed.plan, rank, submissions);
 }
 
-export const earlierModelFact = 'initial weights';
-
 export function historyOf(run: Run, { job, training, communication }: WorkerConfig, now: Date): History {
   const { program } = training;
   return {
@@ -302,8 +303,9 @@ export function historyOf(run: Run, { job, training, communication }: WorkerConf
       ...(run.earlierModel !== undefined && { [earlierModelFact]: run.earlierModel }),
       ...recipeOf(training, run.built?.optimizer),
       ...lossySettings(communication),
-      'Hayate version': version,
+      [versionFact]: version,
     },
+    ...(run.earlierLossySettings && { earlierLossySettings: run.earlierLossySettings }),
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { encodeWorkerConfig, parseWorkerConfig, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { finalReport as finalReportSchema, workerReport as workerReportSchema } from '@hayate/crds/worker-report.ts';
+import { type History, historySchema } from '../../checkpoint/history.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { hostFloat32 } from '../../engine/engine.ts';
 import type { Context } from '../context.ts';
@@ -177,6 +178,27 @@ describe('reports', () => {
     assert.deepEqual(curve(), [1.77, 0.5, 9]);
     telemetry.recordLoss(0.0578, 3);
     assert.deepEqual(curve(), [1.77, 0.5, 0.0578]);
+  });
+
+  it('keeps the lossy settings of all earlier attempts in the history', () => {
+    const attempt = (settings: Partial<WorkerConfig['communication']>, history?: History) => {
+      const changed = { ...config(), rank: 1, communication: { ...config().communication, ...settings } };
+      const context = { config: changed, engine: 'wasm', settings: hostFloat32, clock: () => 0, now: () => new Date(0) };
+      const telemetry = new Telemetry({ ...context, log: { info() {} } } as unknown as Context);
+      const agreed = { plan: { buckets: [] }, constants: {} } as unknown as NonNullable<Run['agreed']>;
+      telemetry.started(built, agreed, 0, history && { history });
+      return historySchema.parse(telemetry.history);
+    };
+    const lossless = attempt({});
+    assert.equal(attempt({}, lossless).earlierLossySettings, undefined);
+    const withInt4 = attempt({ quantization: 'Int4' }, lossless);
+    const withBfloat16 = attempt({ gradientPrecision: 'BFloat16' }, attempt({ quantization: 'Int4' }, withInt4));
+    assert.deepEqual(attempt({}, attempt({}, withBfloat16)).earlierLossySettings, [
+      'communication.gradientPrecision: BFloat16',
+      'communication.quantization: Int4',
+    ]);
+    const ofOlderVersion = { ...lossless, recipe: { seed: '1' } };
+    assert.deepEqual(attempt({}, ofOlderVersion).earlierLossySettings, ['not recorded by an older version of Hayate']);
   });
 
   it('keeps the latest GPU allocator statistics', () => {

@@ -18,7 +18,9 @@ import {
 } from '@hayate/crds/worker-report.ts';
 import {
   type Completion,
+  earlierModelFact,
   type History,
+  lossySettingsAfter,
   resizesAfter,
   type ValidationResult,
   withCompletions,
@@ -58,7 +60,6 @@ import { MlflowRun, statusAfter } from './mlflow.ts';
 import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
-  earlierModelFact,
   finalReport,
   historyOf,
   type Run,
@@ -310,6 +311,7 @@ export class Telemetry {
       earlierCheckpoint,
       firstJobUid,
       earlierModel: initialWeights?.earlierModel ?? history?.recipe?.[earlierModelFact],
+      earlierLossySettings: lossySettingsAfter(history),
       resizes: resizesAfter(history, step, this.#run.worldSize),
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
       ...(built.split && {
