@@ -70,8 +70,8 @@ const stages: Readonly<Record<string, Stage>> = {
       resizeIfDue(observed, job, plan, kueue && offerOfQueue(observed, kueue)),
   },
   queue: {
-    amend: (plan, { observed, job, settings: { kueue, workerImage } }) =>
-      kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
+    amend: (plan, { observed, job, settings }) =>
+      settings.kueue ? obeyKueue(observed, job, plan, settings.kueue, settings) : plan,
   },
   handover: { states: ['BetweenAttempts'], amend: (plan, { observed }) => awaitHandover(observed, plan) },
 };

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { version } from '@hayate/crds/version.ts';
 import { configVariable } from '@hayate/crds/worker-config.ts';
+import { hasQuota, isOnHold } from '../kube/kueue.ts';
 import { completeRestart, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 import { SimulatedKueue } from './testing/simulated-kueue.ts';
 
@@ -54,6 +55,22 @@ function suspendAndResume(cluster: SimulatedCluster, change: object = {}): void 
   completeRestart(cluster);
   cluster.edit({ suspend: false, ...change });
   completeRestart(cluster);
+}
+
+/** A job that Kueue has just admitted. Its pods are pending. */
+function admitted() {
+  const cluster = new SimulatedCluster(specOf({ scheduling: { queueName: 'gpus' } }));
+  const kueue = (cluster.kueue = new SimulatedKueue());
+  cluster.reconcile();
+  kueue.admit();
+  cluster.reconcile();
+  return { cluster, kueue };
+}
+
+function train(cluster: SimulatedCluster): void {
+  for (const name of cluster.podNames) cluster.run(name);
+  cluster.reconcile();
+  cluster.nowMs += 60_000;
 }
 
 const ownTemplate = {
@@ -181,11 +198,8 @@ describe("A job's worker image", () => {
     });
 
     it("becomes the operator's image although the job has to wait in a queue first", () => {
-      const cluster = new SimulatedCluster(specOf({ scheduling: { queueName: 'gpus' } }));
-      const kueue = (cluster.kueue = new SimulatedKueue());
-      cluster.reconcile();
-      kueue.admit();
-      cluster.reconcile();
+      const { cluster, kueue } = admitted();
+      train(cluster);
       suspendAndResume(startedBy(cluster, -1));
       assert.equal(cluster.status.phase, 'Queued');
       kueue.admit();
@@ -237,6 +251,82 @@ describe("A job's worker image", () => {
     assert.deepEqual(pods(cluster), ['vgg-w0-a2 mine:1', 'vgg-w1-a2 mine:1']);
   });
 
+  describe('two minor versions ahead, under Kueue', () => {
+    function waiting() {
+      const { cluster, kueue } = admitted();
+      train(cluster);
+      startedBy(cluster, 2).reconcile();
+      cluster.terminate('vgg-w1-a1', 137);
+      cluster.reconcile();
+      assert.ok(hasQuota(kueue.workload), 'the quota must stay while a pod is still stopping');
+      completeRestart(cluster);
+      return { cluster, kueue };
+    }
+
+    it('frees the quota, and stays out of the queue', () => {
+      const { cluster, kueue } = waiting();
+      assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), isOnHold(kueue.workload)], [[], false, true]);
+      assert.deepEqual([cluster.status.waiting?.for, cluster.condition('Running')], ['User', 'False VersionSkew']);
+      assert.equal(cluster.condition('Admitted'), 'False VersionSkew');
+      assert.match(cluster.status.waiting!.message, /upgrade the operator again, or .* image in workers.template/);
+    });
+
+    it('returns to the queue once the operator is upgraded again', () => {
+      const { cluster, kueue } = waiting();
+      startedBy(cluster, 1).reconcile();
+      assert.deepEqual([cluster.podNames, cluster.status.waiting?.for], [[], 'Queue']);
+      kueue.admit();
+      completeRestart(cluster);
+      assert.deepEqual(pods(cluster), [`vgg-w0-a2 ${imageOf(1)}`, `vgg-w1-a2 ${imageOf(1)}`]);
+    });
+
+    it('returns to the queue once the template names an image', () => {
+      const { cluster, kueue } = waiting();
+      suspendAndResume(cluster, ownTemplate);
+      kueue.admit();
+      completeRestart(cluster);
+      assert.deepEqual(pods(cluster), ['vgg-w0-a2 mine:1', 'vgg-w1-a2 mine:1']);
+    });
+  });
+
+  describe('before the job has run', () => {
+    function preemptAndAdmit({ cluster, kueue }: ReturnType<typeof admitted>): string[] {
+      kueue.evict('Preempted');
+      completeRestart(cluster);
+      kueue.admit();
+      completeRestart(cluster);
+      return pods(cluster);
+    }
+
+    it('is not recorded while the job waits in a queue or is suspended', () => {
+      for (const spec of [{ scheduling: { queueName: 'gpus' } }, { suspend: true }]) {
+        const cluster = new SimulatedCluster(specOf(spec));
+        cluster.kueue = new SimulatedKueue();
+        cluster.reconcile();
+        assert.deepEqual([cluster.status.workerImage, cluster.status.workerVersion], [undefined, undefined]);
+      }
+    });
+
+    it("becomes the operator's newer image if the job has returned to its queue", () => {
+      const job = admitted();
+      startedBy(job.cluster, -1);
+      assert.deepEqual(preemptAndAdmit(job), [`vgg-w0-a2 ${ownImage}`, `vgg-w1-a2 ${ownImage}`]);
+    });
+
+    it('stays once the job has trained, although the operator has read no step', () => {
+      const job = admitted();
+      train(job.cluster);
+      startedBy(job.cluster, -1);
+      assert.deepEqual(preemptAndAdmit(job), [`vgg-w0-a2 ${imageOf(-1)}`, `vgg-w1-a2 ${imageOf(-1)}`]);
+    });
+
+    it('does not become an older image, because the operator may have missed a checkpoint', () => {
+      const job = admitted();
+      startedBy(job.cluster, 1);
+      assert.deepEqual(preemptAndAdmit(job), [`vgg-w0-a2 ${imageOf(1)}`, `vgg-w1-a2 ${imageOf(1)}`]);
+    });
+  });
+
   describe('that cannot be pulled', () => {
     const messageFor = (cluster: SimulatedCluster) => {
       kill(cluster);
@@ -282,6 +372,7 @@ describe("A job's worker image", () => {
       workerImage: imageOf(-1),
       workerVersion: minorsAway(-1),
       elastic: { replicas: 2, resizes: [] },
+      checkpoint: { step: 10, time: '2026-01-01T00:00:00Z' },
     });
     cluster.reconcile();
     for (const name of cluster.podNames) cluster.run(name);

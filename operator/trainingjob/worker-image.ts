@@ -98,8 +98,23 @@ export function imageForAttempt(status: TrainingJobStatus, job: Job, settings: P
   // Such a job has no checkpoint that needs its image, and that image may be what kept it from starting.
   const hasNeverStarted = !hasTrained(status) && status.failures?.[0]?.reason === 'StartupTimeout';
   if (recorded === undefined || isDefault || hasNeverStarted) return defaultImage(job, settings);
+  // The job may have saved a checkpoint while no operator was watching, so it still never moves to an older image.
+  if (hasOnlyWaited(status) && !isNewer(recorded.workerVersion, version)) return defaultImage(job, settings);
   if (!isImageTooFar(status, job)) return forDevice(recorded, job, settings);
   return isImageTooNew(status, job) ? undefined : defaultImage(job, settings);
+}
+
+/** Whether no attempt has trained or failed, as when each has given up its pending pods and returned to a queue. */
+function hasOnlyWaited(status: TrainingJobStatus): boolean {
+  const { failures = [], goodput, checkpoint } = status;
+  const hasRun = hasTrained(status) || checkpoint !== undefined || (goodput?.trainingSeconds ?? 0) > 0;
+  return !hasRun && failures.length === 0;
+}
+
+/** Says why the job cannot start its next attempt under this operator, and what to do. Undefined if it can. */
+export function skewProblem(status: TrainingJobStatus, job: Job, settings: PlanSettings): string | undefined {
+  if (!isBetweenAttempts(status) || imageForAttempt(status, job, settings) !== undefined) return undefined;
+  return [describeSkew(status), adviceToMove(status, job, settings)].filter(Boolean).join('; ');
 }
 
 /** Returns the image with the same tag for the device that the spec asks for now. */

@@ -22,7 +22,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Action, type Patch, type Plan, withActions, withRequeue } from '../decision.ts';
+import { type Action, type Patch, type Plan, type PlanSettings, withActions, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -30,6 +30,7 @@ import { isActive } from '../placement/membership.ts';
 import { isAwaited, isTerminating, removePods } from '../removal.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
+import { skewProblem } from '../worker-image.ts';
 import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
 import { reclaimSurplus } from './partial-admission.ts';
 import { flavorsOf, ungate, withAdmission } from './pods.ts';
@@ -76,13 +77,15 @@ interface Queueing {
   /** Why the Workload must change before the job can run. */
   outdated: string | undefined;
   hasPods: boolean;
+  /** Why the job could not use an admission until the user acts. */
+  halt: Problem | undefined;
 }
 
 /**
  * Lets a job run only while Kueue admits its Workload, and keeps that Workload up to date. `plan` is what the job would
  * do without a queue. See docs/design/kueue-and-elastic-jobs.md.
  */
-export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
+export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, settings: PlanSettings): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
   if (isFinished(plan.status)) return withActions(plan, finishWorkload(observed, workload));
@@ -95,17 +98,38 @@ export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   const avoided = nodesWithRecurringFaults(status, nowMs);
   const outdated = workload && outdatedBecause(workload, job, queue);
   const policy = policyOf(job, kueue);
-  const queueing = { observed, job, kueue, image, requested, queue, workload, policy, avoided, outdated, hasPods };
+  const image = settings.workerImage;
+  const halt = haltOf(observed, job, settings);
+  const queueing = {
+    observed,
+    job,
+    kueue,
+    image,
+    requested,
+    queue,
+    workload,
+    policy,
+    avoided,
+    outdated,
+    hasPods,
+    halt,
+  };
   const unavailable = apiProblem(queueing);
-  if (job.spec.suspend) {
-    const suspended = withAdmitted(observed, plan, false, { reason: 'Suspended', message: 'spec.suspend is true' });
-    return unavailable ? suspended : withActions(suspended, workloadActions(queueing));
+  if (halt !== undefined) {
+    const halted = withAdmitted(observed, plan, false, halt);
+    return unavailable ? halted : withActions(halted, workloadActions(queueing));
   }
   if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
   const problem = admissionProblem(queueing);
   if (problem === undefined) return run(queueing, workload!, plan);
   const allowingAvoidedNodes = workload && afterFailedReplacement(observed, job, workload);
   return allowingAvoidedNodes ?? withActions(wait(queueing, problem), workloadActions(queueing));
+}
+
+function haltOf({ status }: Observed, job: Job, settings: PlanSettings): Problem | undefined {
+  if (job.spec.suspend) return { reason: 'Suspended', message: 'spec.suspend is true' };
+  const message = skewProblem(status, job, settings);
+  return message === undefined ? undefined : { reason: 'VersionSkew', message };
 }
 
 /**
@@ -391,6 +415,7 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
  */
 function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
+  if (queueing.halt !== undefined) return queueing.halt.message;
   const isBackingOff = backoffLeftMs(queueing) > 0;
   if (queueing.outdated !== undefined) return queueing.outdated;
   return isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined;
@@ -437,8 +462,8 @@ function workloadActions(queueing: Queueing): Action[] {
 }
 
 function creation(queueing: Queueing): Action[] {
-  const { job, queue, avoided, image, policy } = queueing;
-  if (job.spec.suspend || creationProblem(queueing) !== undefined) return [];
+  const { job, queue, avoided, image, policy, halt } = queueing;
+  if (halt !== undefined || creationProblem(queueing) !== undefined) return [];
   const desired = desiredWorkload(job, queue, avoided, image);
   return [{ kind: 'createWorkload', workload: { ...desired, spec: { ...desired.spec, ...policy } } }];
 }

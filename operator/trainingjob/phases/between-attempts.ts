@@ -28,7 +28,7 @@ import { specChangeEvents } from '../spec-change.ts';
 import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
-import { adviceToMove, describeSkew, imageForAttempt } from '../worker-image.ts';
+import { imageForAttempt, skewProblem } from '../worker-image.ts';
 import { attemptOf, indexOf } from '../worker-pod.ts';
 
 /** Starts the next attempt. First waits for the backoff, and for the deletion of the pods that will be replaced. */
@@ -99,7 +99,7 @@ export function prepareAttempt(observed: Observed, job: Job, settings: PlanSetti
 /** Holds a job whose workers would refuse this operator's config, which would fail the job for good. */
 function waitForNewerOperator(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const { status, pods } = observed;
-  const message = [describeSkew(status), adviceToMove(status, job, settings)].filter(Boolean).join('; ');
+  const message = skewProblem(status, job, settings)!;
   const { overdue: _, ...removal } = removePods(observed, job, pods);
   const next = completeStatus(observed, { ...status, workers: countWorkers(observed, job) }, [
     { type: 'Running', status: false, reason: 'VersionSkew', message },

@@ -1,8 +1,8 @@
-import { lossySettingsOf } from '../../checkpoint/history.ts';
 import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../../checkpoint/frozen.ts';
+import { lossySettingsOf } from '../../checkpoint/history.ts';
 import { withTrainedData } from '../../data/plan/evaluated-rows.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';

@@ -183,7 +183,13 @@ describe('reports', () => {
   it('keeps the lossy settings of all earlier attempts in the history', () => {
     const attempt = (settings: Partial<WorkerConfig['communication']>, history?: History) => {
       const changed = { ...config(), rank: 1, communication: { ...config().communication, ...settings } };
-      const context = { config: changed, engine: 'wasm', settings: hostFloat32, clock: () => 0, now: () => new Date(0) };
+      const context = {
+        config: changed,
+        engine: 'wasm',
+        settings: hostFloat32,
+        clock: () => 0,
+        now: () => new Date(0),
+      };
       const telemetry = new Telemetry({ ...context, log: { info() {} } } as unknown as Context);
       const agreed = { plan: { buckets: [] }, constants: {} } as unknown as NonNullable<Run['agreed']>;
       telemetry.started(built, agreed, 0, history && { history });
