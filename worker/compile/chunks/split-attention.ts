@@ -46,8 +46,8 @@ export function queryBlockCountOf(graph: Graph): number | undefined {
  * Runs each attention and its gradient in loops, so that only a part of its temporaries is in memory:
  *
  * - Groups of heads are independent, and each needs only its share of cuDNN's workspace, or of the scores.
- * - Padding and other packed rows are hidden by a mask of queries × keys, and a block of queries needs only its own part
- *   of the mask. cuDNN then also computes the scores that a causal mask hides, which doubles a decoder's attention.
+ * - Padding and other packed rows are hidden by a mask of queries × keys, and a block of queries needs only its own
+ *   part. cuDNN then also computes the scores that a causal mask hides, which doubles a causal attention's arithmetic.
  * @param headGroups the largest number of groups. The groups are of equal size, so there may be fewer.
  * @param gpu if it is set, a mask that would be too large for cuDNN gets more blocks than `queryBlocks`
  */

@@ -9,7 +9,6 @@ import {
   exp,
   log,
   max,
-  min,
   mul,
   type Precision,
   reduce,
