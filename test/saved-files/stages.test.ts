@@ -104,7 +104,7 @@ describe('A stage whose first job runs again', () => {
       `job chats (UID ${first}, weights ${weightsDigest})`,
       `| Hayate version | ${version} |`,
       '| communication.gradientPrecision | BFloat16 |',
-      'license: "mit"',
+      'base_model_license: "mit"',
     ])
       assert.ok(card.includes(text), `${text} is not in\n${card}`);
     assert.match(card, /\| digest of each data source \| [0-9a-f]{12} \|/);
