@@ -11,7 +11,9 @@ import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
+import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { defineTraining } from '../program/define.ts';
+import { numericLabelsSchema } from '../program/pretrained.ts';
 import {
   buildOptions,
   checkCombinations,
@@ -39,6 +41,7 @@ const schema = fineTuningParameters.extend({
   imageColumn: z.string().optional(),
   labelColumn: z.string().optional(),
   classes: classesParameter,
+  numericLabels: numericLabelsSchema.optional(),
   augment: z.boolean().optional(),
 });
 type GivenParameters = z.output<typeof schema>;
@@ -82,10 +85,15 @@ async function openImageModel(parameters: Parameters) {
 async function decide(parameters: Parameters, { task, split = 'byClass' }: DataPlan) {
   const model = await openImageModel(parameters);
   const known = pretrainedLabels(model.config) ?? [];
-  const problemType = 'single_label_classification';
-  const outputs = await planClasses(parameters, known, task, onlyEvaluates());
-  const content = planOfContent(parameters, model, [(await openImages(parameters, outputs, false)).contentDigest()]);
-  return { ...content, task: { problemType, reading: 'class', outputs }, split } satisfies DataPlan;
+  const { numericLabels } = internalsOf(model).lineage;
+  const head = { outputs: known, names: known, problemType: undefined, hasBias: true, numericLabels };
+  const classes = await planClasses(parameters, head, task, onlyEvaluates());
+  const content = planOfContent(parameters, model, [(await openImages(parameters, classes, false)).contentDigest()]);
+  return {
+    ...content,
+    task: { problemType: 'single_label_classification', reading: 'class', ...classes },
+    split,
+  } satisfies DataPlan;
 }
 
 async function dataset(wanted: Split, given: GivenParameters): Promise<ScoredDataset & { planned: PlannedData }> {
@@ -94,13 +102,13 @@ async function dataset(wanted: Split, given: GivenParameters): Promise<ScoredDat
   const { evaluated } = plan;
   const split = evaluated ? 'validation' : wanted;
   const classes = plan.task.outputs;
-  const data = await openImages(parameters, classes, false);
+  const data = await openImages(parameters, plan.task, false);
   const division = sharedAcrossThreads(`division of ${parameters.data}`, () =>
     divide([data.table], evaluated?.size ?? validationSizeOf(parameters), plan.split, 'image'),
   );
   const planned = { plan, split: reportedSplit(division, 'image', plan) };
   const isSeparate = split === 'validation' && parameters.validationData !== undefined;
-  const { table, origin, notes, doubts, open } = isSeparate ? await openImages(parameters, classes, true) : data;
+  const { table, origin, notes, doubts, open } = isSeparate ? await openImages(parameters, plan.task, true) : data;
   // If nothing is held out, the division assigns every image to training.
   const isWhole = isSeparate || evaluated?.uses[0] === 'all';
   const includesOf =

@@ -17,8 +17,8 @@ import { applyTransforms } from '../data/image/pipeline.ts';
 import { mapLabels } from '../data/labels/class-labels.ts';
 import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../data/labels/class-names.ts';
 import { fitsHead } from '../data/labels/label-readings.ts';
-import { emptyTable, type LabelTable, labelSizesOf, labelsOf } from '../data/labels/label-table.ts';
-import { evaluatedClasses, namesAll, planTask, type SavedTask } from '../data/labels/task.ts';
+import { emptyTable, type LabelTable, labelSizesOf, labelsOf, unlistedLabelsOf } from '../data/labels/label-table.ts';
+import { evaluatedClasses, namesAll, planTask, type SavedTask, type TaskRequest } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf } from '../data/opened-inputs.ts';
 import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
 import type { Place } from '../data/results/row-result.ts';
@@ -27,6 +27,7 @@ import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatCount, formatInteger } from '../format.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Transform } from '../program/pixels.ts';
+import type { NumericLabels } from '../program/pretrained.ts';
 
 /* The two kinds of source that `image-classification` reads: folders of classes, and Parquet files. */
 
@@ -34,6 +35,7 @@ export interface ImageParameters {
   data: string;
   validationData?: string | undefined;
   classes?: string[] | undefined;
+  numericLabels?: NumericLabels | undefined;
   imageColumn?: string | undefined;
   labelColumn?: string | undefined;
 }
@@ -71,30 +73,49 @@ export function isParquet(location: string): boolean {
   }
 }
 
+type ImageTask = Pick<SavedTask, 'outputs' | 'numericLabels'>;
+
 /**
  * Returns the classes in the order of the model's outputs. If the base model's head names every class, that head is
  * kept.
  */
 export async function planClasses(
   parameters: ImageParameters,
-  known: string[],
+  head: TaskRequest['head'],
   saved: SavedTask | undefined,
   onlyEvaluates: boolean,
-): Promise<string[]> {
-  const { data, classes } = parameters;
-  if (classes !== undefined) return classes;
-  const head = { outputs: known, names: known, problemType: undefined, hasBias: true };
-  if (isParquet(data)) {
-    const { table, labelColumn } = await openParquet(parameters, false);
-    const stated = {
-      classes,
-      problemType: 'single_label_classification',
-      listFormat: undefined,
-      twins: undefined,
-    } as const;
-    const request = { ...stated, labels: labelsOf([table], []), where: `column ${labelColumn}`, labelColumn, head };
-    return planTask({ ...request, isCut: false, onlyEvaluates }, saved).outputs;
-  }
+): Promise<ImageTask> {
+  const { data, validationData, classes, numericLabels } = parameters;
+  if (!isParquet(data)) return { outputs: classes ?? classesOfFolder(parameters, head, saved, onlyEvaluates) };
+  const { table, labelColumn } = await openParquet(parameters, false);
+  const hasValidationFiles = validationData !== undefined && isParquet(validationData);
+  const validation = hasValidationFiles ? [(await openParquet(parameters, true)).table] : [];
+  const request: TaskRequest = {
+    classes,
+    numericLabels,
+    problemType: 'single_label_classification',
+    listFormat: undefined,
+    twins: undefined,
+    labels: labelsOf([table], []),
+    unlistedLabels: unlistedLabelsOf([table]),
+    unlistedValidationLabels: unlistedLabelsOf(validation),
+    where: `column ${labelColumn}`,
+    labelColumn,
+    head,
+    isCut: false,
+    onlyEvaluates,
+  };
+  return planTask(request, saved);
+}
+
+function classesOfFolder(
+  parameters: ImageParameters,
+  head: TaskRequest['head'],
+  saved: SavedTask | undefined,
+  onlyEvaluates: boolean,
+): string[] {
+  const { data } = parameters;
+  const { names: known } = head;
   requireFolder(data);
   const found = distinctNames(subdirectories(data)).filter((name) => name !== heldOutFolderOf(parameters));
   if (onlyEvaluates && known.length > 0) return evaluatedClasses(known, { found, declared: [] }, data);
@@ -105,11 +126,11 @@ export async function planClasses(
 }
 
 /** @param isSeparate whether to open `validationData` instead of `data` */
-export async function openImages(parameters: ImageParameters, classes: string[], isSeparate: boolean): Promise<Images> {
+export async function openImages(parameters: ImageParameters, task: ImageTask, isSeparate: boolean): Promise<Images> {
   const location = isSeparate ? parameters.validationData! : parameters.data;
   return isParquet(location)
-    ? await parquetImages(parameters, classes, isSeparate)
-    : folderImages(parameters, classes, isSeparate);
+    ? await parquetImages(parameters, task, isSeparate)
+    : folderImages(parameters, task.outputs, isSeparate);
 }
 
 function folderImages(parameters: ImageParameters, classes: string[], isSeparate: boolean): Images {
@@ -254,7 +275,8 @@ async function openParquet(
   });
 }
 
-async function parquetImages(parameters: ImageParameters, classes: string[], isSeparate: boolean): Promise<Images> {
+async function parquetImages(parameters: ImageParameters, task: ImageTask, isSeparate: boolean): Promise<Images> {
+  const { outputs: classes, numericLabels } = task;
   const { table: stored, location, imageColumn, labelColumn } = await openParquet(parameters, isSeparate);
   for (const row of stored.skipped) dataScope().skip(row);
   // If training has a folder, its labels are names, and a validation file must have names too.
@@ -267,6 +289,7 @@ async function parquetImages(parameters: ImageParameters, classes: string[], isS
     name: isSeparate ? 'validation data' : 'training data',
     labelColumn,
     isCut: false,
+    numericLabels,
   });
   const table = emptyTable(stored.labelIds.length, classes);
   for (const [row, id] of stored.labelIds.entries()) {

@@ -6,6 +6,7 @@ import type { PlannedData } from '../data/plan/data-plan.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
+import type { IndexedDataset } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 
@@ -174,7 +175,7 @@ describe('the labels of text-classification', () => {
     return server.write(`${randomUUID()}.jsonl`, rows.map((row) => JSON.stringify(row)).join('\n'));
   }
 
-  async function taskOf(labels: unknown[], { head, ...settings }: Record<string, unknown>) {
+  async function open(labels: unknown[], { head, ...settings }: Record<string, unknown>) {
     const name = randomUUID();
     cpSync(fixture('llama3'), server.path(name), { recursive: true });
     const config = JSON.parse(readFileSync(server.path(`${name}/config.json`), 'utf8'));
@@ -183,8 +184,17 @@ describe('the labels of text-classification', () => {
     const given = { model: server.path(name), data: write(labels), validationSplit: 0, ...settings };
     const parameters = parseParameters(program, given);
     const scope = createScope(Number(settings['maxSkippedSamples'] ?? 0));
-    const dataset = await withScope(scope, () => program.data({ parameters } as never));
-    return (dataset as unknown as { planned: PlannedData }).planned.plan.task!;
+    const owner = settings['validationData'] === undefined ? program : program.validation!;
+    const dataset = await withScope(scope, () => owner.data({ parameters } as never));
+    return dataset as IndexedDataset & { planned: PlannedData };
+  }
+  const taskOf = async (...job: Parameters<typeof open>) => (await open(...job)).planned.plan.task!;
+
+  /** The distinct targets of the training data, or of `validationData` if the job has it. */
+  async function targetsOf(labels: unknown[], settings: Record<string, unknown>) {
+    const { numSamples, getItem } = await open(labels, { ...settings, packing: false });
+    const samples = await Array.fromAsync({ length: numSamples }, (_, at) => getItem(at, Math.random));
+    return [...new Set(samples.map(({ y }) => (y as Int32Array)[0]))].sort();
   }
 
   for (const [at, { when }] of labelRules.entries())
@@ -247,6 +257,16 @@ describe('the labels of text-classification', () => {
       ).reading,
       'score',
     );
+  });
+
+  it('are refused if they may be names or indices of a head without a record, until numericLabels says which', async () => {
+    const stars = headOf(['1', '2', '3', '4', '5']);
+    await assert.rejects(targetsOf([1, 2, 4], stars), /set numericLabels: names; .*set numericLabels: indices$/);
+    assert.deepEqual(await targetsOf([1, 2, 4], { ...stars, numericLabels: 'names' }), [0, 1, 3]);
+    assert.deepEqual(await targetsOf([1, 2, 4], { ...stars, numericLabels: 'indices' }), [1, 2, 4]);
+    assert.deepEqual(await targetsOf([1, 2, 3, 4, 5], stars), [0, 1, 2, 3, 4]);
+    const validated = { ...stars, validationData: write([1, 5]), validationSplit: undefined };
+    assert.deepEqual(await targetsOf([1, 2, 4], validated), [0, 4]);
   });
 
   it('are refused if a source has only the score -1', async () => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdirSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { SkipBudget } from '../data/sample-error.ts';
 import { createScope, withScope } from '../data/scope.ts';
@@ -135,6 +135,21 @@ describe('image-classification on Parquet files', () => {
       training.map(({ label }) => label),
       ['dog', 'cat', 'dog', 'cat'],
     );
+  });
+
+  it('asks whether numbers are the names or the indices of classes, unless the model records that', async () => {
+    const job = { data: dataFixture('images-numbers.parquet'), validationSplit: 0 };
+    const config = { id2label: { 0: '1', 1: '2', 2: '3' } };
+    const labelsWith = async (more: object) =>
+      (await open({ ...job, config, ...more })).training.map(({ label }) => label);
+    await assert.rejects(labelsWith({}), /set numericLabels: names; .*set numericLabels: indices$/);
+    assert.deepEqual(await labelsWith({ numericLabels: 'names' }), ['1', '2']);
+    assert.deepEqual(await labelsWith({ numericLabels: 'indices' }), ['2', '3']);
+    const model = server.path('trained');
+    cpSync(fixture('vit'), model, { recursive: true });
+    const stored = JSON.parse(readFileSync(join(model, 'config.json'), 'utf8'));
+    server.write('trained/config.json', JSON.stringify({ ...stored, _hayate: { numericLabels: 'indices' } }));
+    assert.deepEqual(await labelsWith({ model }), ['2', '3']);
   });
 
   it("gives the model the file's classes, in its order", async () => {

@@ -1,10 +1,11 @@
 import { z } from 'zod';
 import { pairColumn } from '../data/corpus/classified-rows.ts';
+import type { Corpus } from '../data/corpus/corpus.ts';
 import { classifiedSamples } from '../data/corpus/scored-samples.ts';
 import { indicesOf, noLabel } from '../data/labels/class-labels.ts';
 import { normalizedLabel } from '../data/labels/class-names.ts';
 import { listFormats } from '../data/labels/label-readings.ts';
-import { type Labels, labelSizesOf, labelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
+import { labelSizesOf, labelsOf, unlistedLabelsOf, withItemsOfLists } from '../data/labels/label-table.ts';
 import { targetsOf } from '../data/labels/label-targets.ts';
 import { planTask, type SavedTask, type Task } from '../data/labels/task.ts';
 import { sourceOf } from '../data/tokenizer/tokenizer.ts';
@@ -14,7 +15,7 @@ import type { Json } from '../models/hugging-face/config.ts';
 import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
 import { defineTraining, type Loss, type Metrics } from '../program/define.ts';
-import { problemTypes } from '../program/pretrained.ts';
+import { numericLabelsSchema, problemTypes } from '../program/pretrained.ts';
 import {
   buildOptions,
   checkCombinations,
@@ -34,6 +35,7 @@ const schema = textParameters.extend({
     .string('must name one column; if each label has a column, join such columns into one of lists')
     .default('label'),
   classes: classesParameter,
+  numericLabels: numericLabelsSchema.optional(),
   problemType: z.enum(problemTypes).optional(),
   listFormat: z.enum(listFormats).optional(),
   packing: z.boolean().optional(),
@@ -73,16 +75,18 @@ const data = textData<Parameters>({
       scale: internalsOf(model).scoreScale,
       numericLabels: internalsOf(model).lineage.numericLabels,
     };
-    const training = sources.flatMap(({ corpus, isValidation }) => (isValidation ? [] : corpus));
-    const unlisted = training.filter(({ classLists }) => classLists.length === 0);
+    const [training, validation] = tablesOf(sources);
     const request = {
       labelColumn: parameters.labelColumn,
       classes: parameters.classes,
+      numericLabels: parameters.numericLabels,
       problemType: parameters.problemType,
       listFormat: parameters.listFormat,
       where: `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`,
-      labels: labelsOfSources(sources),
-      unlistedLabels: withItemsOfLists(labelsOf(unlisted, [])).found,
+      labels: labelsOf(training, validation),
+      unlistedLabels: unlistedLabelsOf(training),
+      unlistedValidationLabels: unlistedLabelsOf(validation),
+      hasNewSources: kept.layouts === undefined,
       scores: training.map(({ scores }) => scores),
       twins: training.find(({ twins }) => twins)?.twins,
       head,
@@ -96,7 +100,7 @@ const data = textData<Parameters>({
   },
   async samples(parameters, plan, text, split) {
     const { outputs, spellings: classes = outputs, problemType, reading, numericLabels } = plan.task as Task;
-    const written = withItemsOfLists(labelsOfSources(text.sources));
+    const written = withItemsOfLists(labelsOf(...tablesOf(text.sources)));
     const areClassesGiven = parameters.classes !== undefined;
     const common = {
       problemType,
@@ -190,10 +194,10 @@ function assumedTask({ classes, problemType = 'single_label_classification', lab
   return { problemType, outputs: classes ?? (problemType === 'regression' ? [labelColumn] : ['LABEL_0', 'LABEL_1']) };
 }
 
-function labelsOfSources(sources: readonly OpenedSource[]): Labels {
-  const tablesOf = (isValidation: boolean) =>
+function tablesOf(sources: readonly OpenedSource[]): [training: Corpus[], validation: Corpus[]] {
+  const corporaOf = (isValidation: boolean) =>
     sources.flatMap((each) => (each.isValidation === isValidation ? each.corpus : []));
-  return labelsOf(tablesOf(false), tablesOf(true));
+  return [corporaOf(false), corporaOf(true)];
 }
 
 /** The names that popular datasets give to the column with a pair's second text. */

@@ -176,7 +176,7 @@ export interface Lineage {
 }
 
 /** What a classifier's training labels were, if its classes are numbers too. A label such as 1 can then be either. */
-const numericLabelsSchema = z.enum(['names', 'indices']);
+export const numericLabelsSchema = z.enum(['names', 'indices']);
 export type NumericLabels = z.output<typeof numericLabelsSchema>;
 
 export const lineageKey = '_hayate';

@@ -7,7 +7,7 @@ import { isNumber, type Labels, type LabelTable } from './label-table.ts';
 export const noLabel = '-1';
 
 export const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
-const isIndexBelow = (label: string, count: number) => /^(0|[1-9]\d*)$/.test(label) && Number(label) < count;
+export const isIndexBelow = (label: string, count: number) => /^(0|[1-9]\d*)$/.test(label) && Number(label) < count;
 /** Whether distinct labels are the numbers from 0 on, without a gap. */
 export const areIndices = (labels: readonly string[]) => labels.every((label) => isIndexBelow(label, labels.length));
 const positionsOf = (names: readonly string[]) => new Map(names.map((name, at) => [name, at] as const).reverse());
@@ -54,9 +54,9 @@ type ClassList = readonly string[];
  * 3. If a file's list is as long as the given `classes`, each other name in the list gets the name of the class at the
  *    same position. See {@link renamedClasses}. A list with a name that still matches no class is refused.
  * 4. If all labels are now names of classes, each label is the class of its name. Otherwise all labels are indices into
- *    `classes`. The training data decides this for all sources. But if `classes` is given and has no number, each
- *    source decides for itself, because a name cannot then be mistaken for an index. `numericLabels` replaces this
- *    rule, and a file with a list then always has names.
+ *    `classes`. The training data decides this for all sources. But if `classes` is given, a source decides for itself
+ *    if it has a list or if no class is a number, because a name cannot then be mistaken for an index. `numericLabels`
+ *    replaces this rule, and a file with a list then always has names.
  * 5. The label -1 drops its rows, if a file lists the classes or if every class has another label. Otherwise -1 might
  *    stand for the missing class.
  * 6. Any other label is refused.
@@ -88,7 +88,7 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   }
 
   const found = written.found.map(nameOf);
-  const decidesForItself = areClassesGiven && !names.some(isNumber);
+  const decidesForItself = areClassesGiven && (source.classLists.length > 0 || !names.some(isNumber));
   const deciding = decidesForItself ? source.labels.filter((label) => !numbered.has(label)).map(nameOf) : found;
   const usesNames = numericLabels
     ? numericLabels === 'names' || source.classLists.length > 0

@@ -80,6 +80,12 @@ export function withItemsOfLists(labels: Labels): Labels {
   return { ...labels, rows, found: distinctNames(rows.keys()) };
 }
 
+/** The labels of those tables whose files do not list their classes. Only these can be names or indices. */
+export function unlistedLabelsOf(tables: readonly LabelTable[]): string[] {
+  const unlisted = tables.filter(({ classLists }) => classLists.length === 0);
+  return distinctNames(unlisted.flatMap(({ labels }) => labels.flatMap(itemsOf)));
+}
+
 export function tokenLabelsError(where: string): ProgramError {
   const problem = `${where} has a label for each token, but text-classification labels whole texts`;
   return new ProgramError(

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../../format.ts';
 import type { NumericLabels, ScoreScale } from '../../program/pretrained.ts';
-import { areIndices, evaluationAdvice, indicesOf, noLabel, withoutNoLabel } from './class-labels.ts';
+import { areIndices, evaluationAdvice, indicesOf, isIndexBelow, noLabel, withoutNoLabel } from './class-labels.ts';
 import { classesLine, classNamed, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
 import { fitsHead, type Head, type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
 import { isNumber, itemsOf, type Labels, maxClasses, withItemsOfLists } from './label-table.ts';
@@ -27,6 +27,10 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
   labels: Labels;
   /** The labels of the sources in which no Parquet file lists the classes. Default: all labels. */
   unlistedLabels?: readonly string[];
+  /** The same for `validationData`. Default: none. */
+  unlistedValidationLabels?: readonly string[];
+  /** The user's parameter. */
+  numericLabels?: NumericLabels | undefined;
   /** Names the labels in messages, such as `column label of rows.csv`. */
   where: string;
   labelColumn: string;
@@ -37,6 +41,8 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
   head: Head & { hasBias: boolean; scale?: ScoreScale | undefined; numericLabels?: NumericLabels | undefined };
   /** Whether the job trains no step, and so must keep the head. Default: false. */
   onlyEvaluates?: boolean;
+  /** Whether the sources differ from those for which the saved task was decided. Default: false. */
+  hasNewSources?: boolean;
   /** Whether `maxRows` cuts any source of the training data. */
   isCut: boolean;
 }
@@ -55,12 +61,9 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
   if (saved !== undefined) {
     const kept = { ...saved, reading: saved.reading ?? read(saved.problemType).reading };
     const hasClasses = kept.reading === 'class' || kept.reading === 'set';
-    if (
-      !hasClasses ||
-      classes !== undefined ||
-      namesAll(kept.spellings ?? kept.outputs, withItemsOfLists(labels).found)
-    )
-      return kept;
+    if (!hasClasses) return kept;
+    if (classes !== undefined || namesAll(kept.spellings ?? kept.outputs, withItemsOfLists(labels).found))
+      return resumedTask(kept, request);
   }
   const problem = read();
   switch (problem.reading) {
@@ -82,32 +85,72 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
     case 'class':
     case 'set': {
       const items = withItemsOfLists(labels);
-      if (request.onlyEvaluates && head.names.length > 1) {
-        const { names, numericLabels } = head;
-        const outputs = classes ?? (numericLabels ? names : evaluatedClasses(names, items, request.where));
-        return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
-      }
+      if (request.onlyEvaluates && head.names.length > 1) return evaluatedTask(problem, items, request);
       const outputs = classes ?? classesOfLabels(items, request);
-      const numericLabels = numericLabelsOf(outputs, request.unlistedLabels ?? items.found, head);
-      return { ...problem, outputs, ...(numericLabels && { numericLabels }) };
+      const earlier = isDeepStrictEqual(outputs, head.names) ? head.numericLabels : undefined;
+      return withNumericLabels({ ...problem, outputs }, numericLabelsOf(outputs, earlier, request));
     }
   }
 }
 
+/** Whether a label such as 1 is the name of one class, and the index of another. */
+const isNameAndIndex = (label: string, names: readonly string[]) =>
+  isIndexBelow(label, names.length) && names[Number(label)] !== label && names.includes(label);
+
 /**
- * Decides whether labels are names or indices, for classes such as 1, 2 and 3. If the labels fit both meanings, they
- * keep the one with which the head was trained.
+ * Decides whether labels are names or indices, for classes such as 1, 2 and 3.
+ * @param earlier the meaning with which the head was trained. Labels that fit both meanings keep it.
+ * @throws ProgramError if the labels fit both, and the classes come from a head or a file that does not say which
  */
-function numericLabelsOf(classes: readonly string[], found: readonly string[], head: TaskRequest['head']) {
+function numericLabelsOf(
+  classes: readonly string[],
+  earlier: NumericLabels | undefined,
+  request: TaskRequest,
+): NumericLabels | undefined {
+  const { labels, head, unlistedLabels = withItemsOfLists(labels).found, unlistedValidationLabels = [] } = request;
   const names = classes.map(normalizedLabel);
-  const indices = indicesOf(names);
-  if (!indices.some((index, at) => names[at] !== index && names.includes(index))) return undefined;
-  const earlier = isDeepStrictEqual(classes, head.names) ? head.numericLabels : undefined;
-  if (found.length === 0) return earlier;
-  const mayBeNames = unknownLabels(names, found).length === 0;
-  const mayBeIndices = unknownLabels(indices, found).length === 0;
-  if (mayBeNames && mayBeIndices) return earlier ?? 'names';
-  return mayBeNames ? 'names' : 'indices';
+  if (!names.some((name) => isNameAndIndex(name, names))) return undefined;
+  if (request.numericLabels !== undefined) return request.numericLabels;
+  const onlyMeaningOf = (found: readonly string[]) => {
+    if (unknownLabels(names, found).length > 0) return 'indices';
+    const hasNegativeClass = found.includes(noLabel) && names.includes(noLabel);
+    return hasNegativeClass || unknownLabels(indicesOf(names), found).length > 0 ? 'names' : undefined;
+  };
+  const ofTraining = onlyMeaningOf(unlistedLabels) ?? earlier;
+  if (ofTraining !== undefined) return ofTraining;
+  const areOwnClasses = labels.declared.length === 0 && !isDeepStrictEqual(classes, head.names);
+  if (areOwnClasses) return 'names';
+  const ofValidation = onlyMeaningOf(unlistedValidationLabels);
+  const unclear = [...unlistedLabels, ...unlistedValidationLabels].find((label) => isNameAndIndex(label, names));
+  if (ofValidation !== undefined || unclear === undefined) return ofValidation;
+  const problem = `the labels in column ${request.labelColumn} may be the names of the classes ${textOf(classes)}, or their indices`;
+  const asIndex = `where ${unclear} means the class ${textOf(classes[Number(unclear)])}`;
+  const advice = `for names, set numericLabels: names; for indices, ${asIndex}, set numericLabels: indices`;
+  throw new ProgramError('badData', `${problem}; ${advice}`);
+}
+
+const withNumericLabels = (task: Task, numericLabels: NumericLabels | undefined): Task => ({
+  ...task,
+  ...(numericLabels && { numericLabels }),
+});
+
+/** A checkpoint that does not record what its numeric labels mean leaves that open for the labels of new sources. */
+function resumedTask(kept: Task, request: TaskRequest): Task {
+  const isOpen = request.hasNewSources === true && kept.numericLabels === undefined;
+  if (!isOpen && request.numericLabels === undefined) return kept;
+  const head = { ...request.head, names: kept.outputs };
+  return withNumericLabels(kept, numericLabelsOf(kept.outputs, undefined, { ...request, head }));
+}
+
+/** An evaluation keeps the head, and reads its labels in the way that the user or the head's training has set. */
+function evaluatedTask(problem: Problem, items: Labels, request: TaskRequest): Task {
+  const { classes, head, where } = request;
+  const known = request.numericLabels ?? head.numericLabels;
+  const outputs = classes ?? head.names;
+  // This refuses labels with two meanings. What the labels only suggest is left to `mapLabels`, which warns of it.
+  const decided = numericLabelsOf(outputs, known, request);
+  if (known !== undefined && decided !== undefined) return { ...problem, outputs, numericLabels: known };
+  return { ...problem, outputs: classes ?? evaluatedClasses(outputs, items, where) };
 }
 
 function unknownLabels(classes: readonly string[], found: readonly string[]): string[] {
@@ -190,11 +233,13 @@ const maxUnlabelledShare = 0.05;
  * the head is kept.
  * @throws ProgramError if the labels do not look like classes
  */
-function classesOfLabels({ found, rows, declared, lists }: Labels, { where, head, isCut }: TaskRequest): string[] {
+function classesOfLabels({ found, rows, declared, lists }: Labels, request: TaskRequest): string[] {
+  const { where, head, isCut, numericLabels } = request;
   const refuse = (problem: string, advice: string) => new ProgramError('badData', `${where} ${problem}; ${advice}`);
   const labelled = withoutNoLabel(found);
   const { names: known } = head;
-  if (declared.length === 0 && known.length > 0 && fitsHead(head, found, false)) return known;
+  const keepsHead = known.length > 1 && (numericLabels === 'indices' || fitsHead(head, found, false));
+  if (declared.length === 0 && keepsHead) return known;
   const composed = new Set(declared.map((name) => name.normalize()));
   const undeclared = labelled.filter((label) => !composed.has(label.normalize()));
   if (declared.length > 0 && undeclared.some(isNumber))
