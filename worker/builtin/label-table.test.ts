@@ -269,6 +269,19 @@ describe('the labels of text-classification', () => {
     assert.deepEqual(await targetsOf([1, 2, 4], validated), [0, 4]);
   });
 
+  it('are refused if a point may separate thousands, because another file of the job has decimal commas', async () => {
+    const table = (name: string, score: string) =>
+      server.write(`${name}.csv`, `text;label\n${times(30, (at) => `${wordOf(at)};${score}\n`).join('')}`);
+    const [commas, points] = [table('prices-a', '9,5'), table('prices-b', '1.200')];
+    for (const job of [
+      { data: server.path('prices-*.csv') },
+      { data: [commas, points] },
+      { data: commas, validationData: points, validationSplit: undefined },
+    ])
+      await assert.rejects(taskOf([0], job), /has 9,5, and column label of .* has 1.200, whose point may separate/);
+    assert.equal((await taskOf([0], { data: [commas, table('corrected', '1,2')] })).reading, 'score');
+  });
+
   it('are refused if a source has only the score -1', async () => {
     const settings = { validationData: write([-1]), validationSplit: undefined };
     await assert.rejects(taskOf([0.5, 4.5], settings), /all rows of .* have the label -1/);

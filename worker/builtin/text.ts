@@ -3,6 +3,7 @@ import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { type Corpus, usesChatTemplate } from '../data/corpus/corpus.ts';
 import { hasPairs, rowLengthsOf, type SampleOptions } from '../data/corpus/samples.ts';
 import { type CorpusOptions, openCorpus, refuseUnclearColumns } from '../data/corpus/text-dataset.ts';
+import { refuseUnclearNumbers } from '../data/files/decimal-commas.ts';
 import { type DataFile, type FileRole, openFiles } from '../data/files/files.ts';
 import { textExtensions } from '../data/files/rows.ts';
 import type { Task } from '../data/labels/task.ts';
@@ -132,7 +133,10 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
 
   async function decide(parameters: P, kept: DataPlan, sources: OpenedSource[]): Promise<TextPlan> {
     const corpora = sources.map(({ corpus }) => corpus);
-    if (kept.layouts === undefined) for (const corpus of corpora) refuseUnclearColumns(corpus, true);
+    if (kept.layouts === undefined) {
+      for (const corpus of corpora) refuseUnclearColumns(corpus, true);
+      refuseUnclearNumbers(corpora.flatMap(({ numbers }) => numbers));
+    }
     const digests = sources.flatMap(({ corpus, isValidation }) =>
       isValidation ? [] : contentDigestOf(corpus.splitHashes),
     );

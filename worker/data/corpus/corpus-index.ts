@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import type { NumberSpellings } from '../files/decimal-commas.ts';
 import type { DataFile } from '../files/files.ts';
 import { anyScore, type LabelTable } from '../labels/label-table.ts';
 import type { SkippedSample } from '../sample-error.ts';
@@ -27,6 +28,8 @@ export interface Description extends Layout, Pick<LabelTable, 'labels' | 'classL
   unaskedColumn?: string | undefined;
   /** Two labels that spell one number differently. */
   twins?: [string, string] | undefined;
+  /** How each file with semicolons writes its scores or margins. */
+  numbers: NumberSpellings[];
   /** The number of rows with each remark, such as `with an empty answer`. */
   remarks: Record<string, number>;
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */

@@ -43,7 +43,8 @@ export async function* fileRows(
   let offset = 0;
   // A class may be named `1,5`.
   const mayBeScore = labels?.problemType !== 'single_label_classification' && !labels?.hasClasses;
-  const numberColumns = [(mayBeScore && labelColumn) || [], columns?.['margin'] || 'margin'].flat();
+  const marginColumn = options.scoresPairs && (columns?.['margin'] ?? 'margin');
+  const numberColumns = [(mayBeScore && labelColumn) || marginColumn || []].flat();
   const wanted = { columns: columnsOf(options), neededColumns: neededColumnsOf(options), numberColumns, labelColumn };
   for await (const row of readRows(file, { ...wanted, sampleBy, noColumnsError, skip })) {
     ofFile ??= resolveFile(row, options, skip);

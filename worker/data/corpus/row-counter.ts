@@ -21,6 +21,7 @@ export class RowCounter {
   readonly #skipped: SkippedSample[] = [];
   readonly #formats = new Set<TextFormat>();
   readonly #classLists = new Map<string, string[]>();
+  readonly #numbers: Description['numbers'] = [];
   readonly #labels = new Map<string, number>();
   readonly #unused = new Set<string>();
   readonly #remarks: Description['remarks'] = {};
@@ -58,6 +59,7 @@ export class RowCounter {
     for (const name of this.#unseen) if (Object.hasOwn(Object(row.value), name)) this.#unseen.delete(name);
     if (row.offset > 0) return;
     this.#formats.add(row.rowFormat.format);
+    this.#numbers.push(...(row.numbers ?? []));
     if (row.classNames) this.#classLists.set(JSON.stringify(row.classNames), row.classNames.map(normalizedLabel));
   }
 
@@ -124,6 +126,7 @@ export class RowCounter {
       fileWithFlags: this.#unusedLabels.has('other') ? undefined : this.#unusedLabels.get(false),
       unaskedColumn: this.#unaskedColumn,
       twins: this.#twins,
+      numbers: this.#numbers,
       remarks: this.#remarks,
       checksum: this.#checksum,
       labels: [...this.#labels.keys()],

@@ -1,3 +1,4 @@
+import type { NumberSpellings } from '../files/decimal-commas.ts';
 import type { DataFile } from '../files/files.ts';
 import { type Row, readRows } from '../files/rows.ts';
 import { SampleError } from '../sample-error.ts';
@@ -14,6 +15,8 @@ export interface ReadColumn {
   values: number[];
   /** The distinct texts, each with the place where it first occurs. */
   texts: (Pick<Row, 'file' | 'position'> & { text: string })[];
+  /** How each file with semicolons writes the column's numbers. */
+  numbers: NumberSpellings[];
 }
 
 /**
@@ -46,7 +49,7 @@ export async function readColumns(files: readonly DataFile[], wanted: readonly W
 }
 
 function collectorOf({ name, kind }: WantedColumn): { column: ReadColumn; add: (row: Row) => void } {
-  const column: ReadColumn = { name, values: [], texts: [] };
+  const column: ReadColumn = { name, values: [], texts: [], numbers: [] };
   const indices = new Map<string, number>();
   const addText = ({ value, file, position }: Row) => {
     const cell = textIn(value as Cells, name);
@@ -57,7 +60,9 @@ function collectorOf({ name, kind }: WantedColumn): { column: ReadColumn; add: (
     }
     column.values.push(indices.get(cell)!);
   };
-  const addNumber = ({ value }: Row) => {
+  const addNumber = ({ value, file, numbers = [] }: Row) => {
+    if (numbers.length > 0 && column.numbers.at(-1)?.file !== file)
+      column.numbers.push(...numbers.filter((spellings) => spellings.column === name));
     column.values.push(requiredNumberIn(value as Cells, name, kind === 'optionalNumber'));
   };
   return { column, add: kind === 'text' ? addText : addNumber };

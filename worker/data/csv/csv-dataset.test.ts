@@ -42,6 +42,40 @@ describe('csvDataset', () => {
     ]);
   });
 
+  describe('on several files with semicolons', () => {
+    const columns = { numeric: ['area'], target: 'price' };
+    const write = (name: string, prices: string[], area = '1') => {
+      const file = path.join(directory, name);
+      writeFileSync(file, `area;price\n${prices.map((price) => `${area};${price}\n`).join('')}`);
+      return file;
+    };
+    const readBoth = (first: string[], second: string[]) =>
+      csvDataset([write('a.csv', first), write('b.csv', second)], columns);
+    const pricesOf = async (dataset: Promise<CsvDataset>) => (await samplesOf(await dataset)).map((row) => row.at(-1));
+
+    it('refuses a separator that another file shows to be unclear, and follows its advice', async () => {
+      const refusal = /a.csv has 919,5, and column price of .*b.csv has 1.200, whose point may separate thousands/;
+      await assert.rejects(readBoth(['919,5'], ['1.200']), refusal);
+      await assert.rejects(readBoth(['1.200'], ['919,5']), /has 1.200, whose point/);
+      await assert.rejects(readBoth(['919.5'], ['1,200']), /has 1,200, whose comma/);
+      await assert.rejects(readBoth(['814'], ['1.200']), /has 814, and .* has 1.200, whose point/);
+      assert.deepEqual(await pricesOf(readBoth(['919,5'], ['1200,0'])), [919.5, 1200]);
+      assert.deepEqual(await pricesOf(readBoth(['919,500'], ['1,125'])), [919.5, 1.125]);
+    });
+
+    it('compares a validation file with the files of its encoding', async () => {
+      const { metadata } = await csvDataset(write('a.csv', ['919,5']), columns);
+      await assert.rejects(csvDataset(write('b.csv', ['1.200']), metadata.csv), /has 919,5, and .* has 1.200/);
+      assert.deepEqual(await pricesOf(csvDataset(write('b.csv', ['1,125']), metadata.csv)), [1.125]);
+    });
+
+    it('accepts a file that shows its own decimal point, and compares no two columns', async () => {
+      assert.deepEqual(await pricesOf(readBoth(['919,5'], ['1.125', '2.5'])), [919.5, 1.125, 2.5]);
+      const files = [write('a.csv', ['7'], '919,5'), write('b.csv', ['1.125'])];
+      assert.deepEqual(await pricesOf(csvDataset(files, columns)), [7, 1.125]);
+    });
+  });
+
   it('refuses classes that differ only in case, and follows either line of its advice', async () => {
     const rows = '1,Lyon,0\n2,lyon,0\n3,Nice,0\n';
     const columns = { numeric: ['area'], target: 'city', targetType: 'class' } as const;

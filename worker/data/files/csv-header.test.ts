@@ -53,6 +53,7 @@ describe('a table as a spreadsheet saves it', () => {
 
   it('is refused if a column has decimal commas, and points that may separate thousands', async () => {
     await assert.rejects(read('text;label\na;1.250\nb;799,5\n'), /has 799,5 and 1.250, whose point may separate/);
+    await assert.rejects(read('text;label\na;1,250\nb;799.5\n'), /has 799.5 and 1,250, whose comma may separate/);
   });
 
   it('is refused if the only separators in a column may stand for thousands', async () => {

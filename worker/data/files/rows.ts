@@ -7,7 +7,7 @@ import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from './block-reader.ts';
 import { findHeader, headerPatterns } from './csv-header.ts';
 import { type CsvRecord, cellsOf, csvRecords } from './csv-records.ts';
-import { decimalCommas } from './decimal-commas.ts';
+import { convertNumber, type NumberSpellings, refuseUnclearNumbers } from './decimal-commas.ts';
 import type { DataFile } from './files.ts';
 import { float, fromJson } from './python-values.ts';
 
@@ -26,6 +26,8 @@ export interface Row {
   bytes: number;
   /** Whether the row is from a CSV file, whose cells are all strings. */
   isCsv?: boolean;
+  /** How the file writes its `numberColumns`. Its rows share this list, which each further row updates. */
+  numbers?: readonly NumberSpellings[];
   /** The classes of `labelColumn`, if the file names them. The row's label is then a name instead of a number. */
   classNames?: readonly string[] | undefined;
 }
@@ -228,7 +230,12 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
   const { columns, neededColumns = [columns], numberColumns = [], ignoresOtherCells = false, skip } = options;
   await using start = await peek(stream, csvHeadBytes);
   const { line: headerLine, separator, ignoresCase } = await findHeader(start.head, isTsv, neededColumns);
-  const converters = (separator === ';' ? numberColumns : []).map((name) => decimalCommas(file, name));
+  const numbers = (separator === ';' ? numberColumns : []).map((column) => ({
+    file,
+    column,
+    unclear: {},
+    decimal: {},
+  }));
   let headers: ReturnType<typeof headerPatterns> | undefined;
   let isIgnored: boolean[] = [];
   let header: string[] | undefined;
@@ -266,10 +273,9 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       // Copying an object is several times faster than building one key by key.
       const value = { ...emptyRow };
       for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
-      for (const { convert } of converters) convert(value);
-      return { file, position, value, bytes: text.length + 1, isCsv: true };
+      for (const spellings of numbers) convertNumber(value, spellings);
+      return { file, position, value, bytes: text.length + 1, isCsv: true, numbers };
     } catch (error) {
-      if (error instanceof ProgramError) throw error;
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
       // A lost opening quote splits one row into several, of which the last has the closing quote.
       const mayNotBeOneRow = raw.length !== header?.length && (lineBreaks > 0 || hasLoneQuote(text));
@@ -284,7 +290,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       if (row !== undefined) yield row;
     }
   }
-  for (const { finish } of converters) finish();
+  for (const spellings of numbers) refuseUnclearNumbers([spellings]);
 }
 
 /** Reads at least `bytes` ahead, if the stream has as many. `all` yields the whole stream. */
