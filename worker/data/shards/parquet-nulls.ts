@@ -14,26 +14,43 @@ function unsetNulls(cells: Cells, key: string | number): boolean {
   return hasGap;
 }
 
-/** For each Int32Array that a watched `map` has made from a list, whether the list had a missing value. */
+/** For each Int32Array of a watched `map`, whether it was given a missing value. There is no entry if that is unknown. */
 const hadGap = new WeakMap<object, boolean>();
 const Integers = Int32Array;
+const isGap = (value: unknown) => Number.isNaN(Number(value));
 
 function integersOf(values: unknown[]): Int32Array {
   const integers = new Integers(values as number[]);
-  hadGap.set(
-    integers,
-    values.some((value) => Number.isNaN(Number(value))),
-  );
+  hadGap.set(integers, values.some(isGap));
   return integers;
 }
 
-/** An Int32Array stores undefined and NaN as 0, so a gap shows only while the array is made. */
+/** An assignment by index cannot be watched like these methods, because a proxy would not be a typed array. */
+const watchedMethods: PropertyDescriptorMap = {
+  fill: {
+    value(this: Int32Array, value: number, start?: number, end?: number) {
+      if (isGap(value)) hadGap.set(this, true);
+      return Integers.prototype.fill.call(this, value, start, end);
+    },
+  },
+  set: {
+    value(this: Int32Array, values: ArrayLike<number>, offset?: number) {
+      if (Array.isArray(values) && values.some(isGap)) hadGap.set(this, true);
+      Integers.prototype.set.call(this, values, offset);
+    },
+  },
+};
+
+/** An Int32Array stores undefined and NaN as 0, so a gap shows only while the array is made or filled. */
 const factories: Cells = {
   of: (...values: number[]) => integersOf(values),
   from: (...source: Parameters<typeof Array.from<unknown, number>>) => integersOf(Array.from(...source)),
 };
 const WatchedIntegers = new Proxy(Integers, {
-  construct: (_, given) => (Array.isArray(given[0]) ? integersOf(given[0]) : Reflect.construct(Integers, given)),
+  construct: (_, given) =>
+    Array.isArray(given[0])
+      ? integersOf(given[0])
+      : Object.defineProperties(Reflect.construct(Integers, given), watchedMethods),
   get: (_, name) => (name === 'of' || name === 'from' ? factories[name] : Reflect.get(Integers, name)),
 });
 let watchedCalls = 0;
@@ -43,8 +60,11 @@ const arraysOf = (part: Batch['y']): BatchData[] => (ArrayBuffer.isView(part) ? 
 const hasGap = (array: BatchData) => hadGap.get(array) ?? (array instanceof Float32Array && array.includes(Number.NaN));
 const mayBeGap = (target: BatchData) => target instanceof Integers && !hadGap.has(target) && target.includes(0);
 
-/** Wraps `map`, so that it gets undefined for a missing value, and throws if such a value reaches its sample. */
-export function refusingGaps(map: MapFunction<Cells>): MapFunction<Cells> {
+/**
+ * Wraps `map`, so that it gets undefined for a missing value, and throws if such a value reaches its sample.
+ * @param warn called if that cannot be observed for a target, whose 0 may be a real class
+ */
+export function refusingGaps(map: MapFunction<Cells>, warn: (message: string) => void): MapFunction<Cells> {
   return async (row, random) => {
     const gaps = Object.keys(row).filter((column) => unsetNulls(row, column));
     if (gaps.length === 0) return await map(row, random);
@@ -60,7 +80,9 @@ export function refusingGaps(map: MapFunction<Cells>): MapFunction<Cells> {
     if ([sample?.x, sample?.y, sample?.sampleWeight].flatMap(arraysOf).some(hasGap))
       throw new Error(`${problem}; fill it in map with ??, as in row.${columns[0]} ?? 0, or pass missing: 'zero'`);
     if (arraysOf(sample?.y).some(mayBeGap))
-      throw new Error(`${problem}, which may have become class 0; make y with Int32Array.of or Int32Array.from`);
+      warn(
+        `${problem} in a row whose y has 0, and y[i] = undefined stores 0 too; make y with Int32Array.of or Int32Array.from, so that a missing target is refused`,
+      );
     return sample;
   };
 }
