@@ -128,3 +128,9 @@ function copyOf(value: unknown): unknown {
   if (Symbol.iterator in value) return Array.from(value as Iterable<unknown>, copyOf);
   return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copyOf(field)]));
 }
+
+/** The classes of a column, unless they are only numbered: `ClassLabel(num_classes=2)` names its classes 0 and 1. */
+export function namedClassesOf({ classNames }: Footer, column: string): string[] | undefined {
+  const listed = classNames.get(column);
+  return listed?.every((name, at) => name === String(at)) ? undefined : listed;
+}

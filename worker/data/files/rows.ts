@@ -160,15 +160,13 @@ function jsonRowOf(text: string): unknown {
 
 async function* parquetRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
   const { columns, labelColumn = '', noColumnsError, skip } = options;
-  const { readFooter, rowGroups } = await import('./row-groups.ts');
+  const { namedClassesOf, readFooter, rowGroups } = await import('./row-groups.ts');
   const footer = await readFooter(file).catch(async (error: unknown) => {
     if (!(error instanceof SampleError)) throw error;
     await Array.fromAsync(refusingPointer(file.name, file.stream(0, Math.min(128, await file.size()))));
     throw unskippable(file.name, error.position, error.cause);
   });
-  const listed = footer.classNames.get(labelColumn);
-  // `ClassLabel(num_classes=2)` names its classes 0 and 1, which says nothing about them.
-  const classNames = listed?.every((name, at) => name === String(at)) ? undefined : listed;
+  const classNames = namedClassesOf(footer, labelColumn);
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));

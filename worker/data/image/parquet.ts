@@ -31,7 +31,7 @@ export async function findImageColumns(
   files: readonly DataFile[],
   given: Record<'imageColumn' | 'labelColumn', string | undefined>,
 ): Promise<ImageColumns> {
-  const [{ readFooter }, { parquetSchema }] = await Promise.all([
+  const [{ namedClassesOf, readFooter }, { parquetSchema }] = await Promise.all([
     import('../files/row-groups.ts'),
     import('hyparquet'),
   ]);
@@ -64,10 +64,8 @@ export async function findImageColumns(
         'badData',
         `${files[at]!.name} has no column ${missing}; it has ${footer.allColumns.join(', ')}`,
       );
-    const names = footer.classNames.get(labelColumn);
-    return names === undefined || names.every((name, index) => name === String(index))
-      ? []
-      : [names.map(normalizedLabel)];
+    const names = namedClassesOf(footer, labelColumn);
+    return names === undefined ? [] : [names.map(normalizedLabel)];
   });
   return { imageColumn, labelColumn, classLists };
 }
