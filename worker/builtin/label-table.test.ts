@@ -194,7 +194,7 @@ describe('the labels of text-classification', () => {
   async function targetsOf(labels: unknown[], settings: Record<string, unknown>) {
     const { numSamples, getItem } = await open(labels, { ...settings, packing: false });
     const samples = await Array.fromAsync({ length: numSamples }, (_, at) => getItem(at, Math.random));
-    return [...new Set(samples.map(({ y }) => (y as Int32Array)[0]))].sort();
+    return [...new Set(samples.map(({ y }) => (y as Int32Array)[0]!))].sort((a, b) => a - b);
   }
 
   for (const [at, { when }] of labelRules.entries())

@@ -89,7 +89,7 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
   };
 }
 
-/** For each column of an encoding, how the files that it was fitted to write their numbers. Models do not store this. */
+/** For each column of an encoding, how its training files write their numbers. Models do not store this. */
 const fittedNumbers = new WeakMap<object, NumberSpellings[][]>();
 
 /** Returns the encoding, and one number per row for each feature column and then for the target. */

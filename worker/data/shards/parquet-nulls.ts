@@ -14,7 +14,7 @@ function unsetNulls(cells: Cells, key: string | number): boolean {
   return hasGap;
 }
 
-/** For each Int32Array of a watched `map`, whether it was given a missing value. There is no entry if that is unknown. */
+/** For each Int32Array of a watched `map`, whether it was given a missing value, if that is known. */
 const hadGap = new WeakMap<object, boolean>();
 const Integers = Int32Array;
 const isGap = (value: unknown) => Number.isNaN(Number(value));
