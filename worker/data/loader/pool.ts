@@ -64,8 +64,7 @@ export class LoaderPool {
   async load(dataset: IndexedDataset, chunk: Chunk): Promise<PreparedBatch> {
     this.#dispatched = this.#dispatched.then(() => this.#dispatch(dataset, chunk));
     const { response } = await this.#dispatched;
-    const { batch, skipped = [], warnings = [] } = (await response) ?? {};
-    for (const warning of warnings) this.#scope.warn(warning);
+    const { batch, skipped = [] } = (await response) ?? {};
     for (const sample of skipped) this.#scope.skip(sample);
     // If the loader thread failed, reload the chunk here, so that the error is thrown with its class and stack.
     return batch ?? loadChunk(dataset, chunk, this.#scope.skip);
@@ -178,7 +177,6 @@ export interface LoaderResponse {
   /** Absent for `open` and after an error. */
   batch?: PreparedBatch;
   skipped?: readonly SkippedSample[];
-  warnings?: readonly string[];
   error?: string;
 }
 

@@ -20,25 +20,20 @@ const { program: source, directory, rawParameters, context } = workerData as Ope
 const program = await loadProgram(source, directory, context.seed);
 const parameters = parseParameters(program, rawParameters);
 const datasets = new Map<DataPart, IndexedDataset>();
-/** The warnings that the data thread has not got yet. It logs each of them only once for all threads. */
-const warnings = new Set<string>();
 let opened: Promise<Record<'training' | 'validation', Dataset | undefined>> | undefined;
 
 async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   if (request.kind === 'load') {
     const skipped: SkippedSample[] = [];
     const skip = ({ file, position, message }: SkippedSample) => void skipped.push({ file, position, message });
-    const batch = await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip);
-    const response = { batch, skipped, warnings: [...warnings] };
-    warnings.clear();
-    return response;
+    return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
   const { part, numSamples, draw, shared, classes } = request;
   // Opening the dataset may skip bad samples. Do not report those samples here, because the main data thread has opened
   // the same dataset and has already reported them.
   const call = async (owner: typeof program | typeof program.validation, numbers: typeof draw.stream) => {
     const open = () => owner?.data(dataContextOf({ ...context, parameters }));
-    const scope = { ...createScope(Infinity), shared, classes, warn: (message: string) => void warnings.add(message) };
+    const scope = { ...createScope(Infinity), shared, classes };
     return (await withScope(scope, () => withMathRandom(context.seed, numbers, open))).value;
   };
   // As on the main data thread, `data` runs first, because `validation.data` may use what it has computed.

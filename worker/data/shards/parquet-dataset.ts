@@ -50,5 +50,5 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   const blocks = files.flatMap((file, at) => [...rowGroups(file, footers[at])]);
   if (blocks.length === 0) throw emptyDataset(files);
   const map = options.map as MapFunction<unknown>;
-  return new ShardedDataset(blocks, options.missing === 'zero' ? map : refusingGaps(map, dataScope().warn));
+  return new ShardedDataset(blocks, options.missing === 'zero' ? map : refusingGaps(map));
 }
