@@ -33,6 +33,8 @@ export class PackingFeeds {
       // Every pass has a class token for each row of the micro-batch, which can be more than the tokens of the pass.
       classTokenTail: rows < samples * length ? classTokenTail(model) : new Set(),
     };
+    // Only compile/rewrites/skip-padding.ts reads this input.
+    feed('usedTokens', [1]);
   }
 
   /** Calls the model on the packed inputs. Its output has a row for each row of the micro-batch. */

@@ -17,6 +17,10 @@ describe('the layout of packed passes', () => {
     const property = fc.property(lengthsOf, shapeOf, (lengths, { samples, length }) => {
       const passes = layOutRows(Uint32Array.from(lengths), { rows: 12, rowLength, samples, length });
       assert.ok(passes.length >= 1 && passes.length <= Math.max(1, lengths.length));
+      for (const [sampleMask, , , firstTokens, usedTokens] of passes) {
+        const ends = lengths.map((each, row) => sampleMask[row]! * (firstTokens[row]! + each));
+        assert.deepEqual([...usedTokens], [Math.max(0, ...ends)]);
+      }
       for (let row = 0; row < 12; row++) {
         const own = passes.filter(([sampleMask]) => sampleMask[row] === 1);
         assert.equal(own.length, Number(row < lengths.length));
@@ -146,6 +150,11 @@ describe('passes that pack the rows of an encoder', function () {
 
   it('do so with XLA @native @slow', async () => {
     await assertSameAsPadded({ family: 'roberta', engine: 'xla' });
+  });
+
+  it('do so with XLA if a pass has as many tokens as the model has features @native', async () => {
+    const { sampleLength } = await assertSameAsPadded({ family: 'distilbert', engine: 'xla', length: 260, width: 260 });
+    assert.equal(sampleLength, 260);
   });
 
   it('still refuse a token id that the embedding lacks', async () => {

@@ -21,6 +21,8 @@ export type PassLayout = [
   sources: Int32Array,
   positions: Int32Array,
   firstTokens: Int32Array,
+  /** One number: the index after the last token of a row. */
+  usedTokens: Int32Array,
 ];
 
 const isMask = ({ name }: { name: string }) => name === 'attention_mask';
@@ -53,7 +55,7 @@ export function layOutRows(lengths: Uint32Array, shape: PassShape): PassLayout[]
   const { order, sampleEnds } = packRows(lengths, length, Infinity);
   const passes = Array.from({ length: Math.max(1, Math.ceil(sampleEnds.length / samples)) }, () => emptyPass(shape));
   for (const [sample, end] of sampleEnds.entries()) {
-    const [sampleMask, sources, positions, firstTokens] = passes[Math.floor(sample / samples)]!;
+    const [sampleMask, sources, positions, firstTokens, usedTokens] = passes[Math.floor(sample / samples)]!;
     let token = (sample % samples) * length;
     for (const row of order.subarray(sampleEnds[sample - 1] ?? 0, end)) {
       sampleMask[row] = 1;
@@ -63,6 +65,7 @@ export function layOutRows(lengths: Uint32Array, shape: PassShape): PassLayout[]
         positions[token] = position;
       }
     }
+    usedTokens[0] = token;
   }
   return passes;
 }
@@ -70,5 +73,11 @@ export function layOutRows(lengths: Uint32Array, shape: PassShape): PassLayout[]
 /** A pass without rows. Its padding repeats the micro-batch's first token, and adds nothing to the gradients. */
 export function emptyPass({ rows, samples, length }: PassShape): PassLayout {
   const tokens = samples * length;
-  return [new Float32Array(rows), new Int32Array(tokens), new Int32Array(tokens), new Int32Array(rows)];
+  return [
+    new Float32Array(rows),
+    new Int32Array(tokens),
+    new Int32Array(tokens),
+    new Int32Array(rows),
+    Int32Array.of(0),
+  ];
 }

@@ -19,6 +19,7 @@ import { chunkBarriers } from '../rewrites/chunk-loss.ts';
 import { fp8MatMuls } from '../rewrites/fp8-matmuls.ts';
 import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
+import { skipPadding } from '../rewrites/skip-padding.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { comparedValues, recomputedNodes } from './recompute.ts';
@@ -114,7 +115,10 @@ export class Outliner {
 
   constructor(captured: Graph, options: OutlineOptions) {
     const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
-    const graph = rewrite(captured, options.transposedCopies !== undefined);
+    const rewritten = rewrite(captured, options.transposedCopies !== undefined);
+    // A GPU would have to report the choice of a size to the host, and a chunk of rows does not begin with token 0.
+    const skipsPadding = device === 'cpu' && (options.rowChunks ?? 1) === 1;
+    const graph = skipsPadding ? once(rewritten, 'skipPadding', () => skipPadding(rewritten)) : rewritten;
     this.source = graph;
     this.#options = options;
     const parts = once(graph, `partition ${forwardSegments}`, () => partition(graph, forwardSegments));

@@ -31,6 +31,16 @@ export function forLoopOfAll(
   return count.builder.variadic('while', state, state, {}, [condition, step]).slice(1);
 }
 
+/** Runs only the branch at `index`, an i32, or the last one if there is no such branch. All return the same type. */
+export function switchCase(index: Tensor, branches: readonly ((inner: Capture) => Tensor)[]): Tensor {
+  const results = branches.map((branch) => {
+    const builder = index.builder.nested();
+    return branch((outer) => ({ ...outer, builder }));
+  });
+  const regions = results.map((result) => `{\n${result.builder.finish('return', [result])}}`);
+  return index.builder.op('case', [index], results[0]!, {}, regions);
+}
+
 const startOfRow = (x: Tensor, index: Tensor) => [index, ...x.shape.slice(1).map(() => x.builder.constant(0, 'i32'))];
 
 /** `x[index]`. */
