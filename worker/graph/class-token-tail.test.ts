@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { captureBackend } from '../engine/capture/capture-backend.ts';
-import { tf } from '../engine/tf.ts';
+import { type LayersModel, tf } from '../engine/tf.ts';
 import { fromConfig } from '../models/hugging-face/build-model.ts';
 import { applyLayers, classTokenPooling } from '../program/layers.ts';
 import { classTokenTail } from './class-token-tail.ts';
 
-function layersOfTail(model) {
+function layersOfTail(model: LayersModel) {
   const layers = [...classTokenTail(model)].map(({ sourceLayer }) => sourceLayer);
   const names = layers.filter(({ weights }) => weights.length > 0).map(({ name }) => name);
   model.dispose();
@@ -15,7 +15,7 @@ function layersOfTail(model) {
 describe('the layers that run only on class tokens', () => {
   before(() => captureBackend());
 
-  for (const lora of [undefined, { rank: 2, targetModules: 'all-linear' }])
+  for (const lora of [undefined, { rank: 2, targetModules: 'all-linear' as const }])
     it(`are those after BERT's last attention, ${lora ? 'with' : 'without'} LoRA`, () => {
       const sizes = { vocab_size: 8, hidden_size: 4, intermediate_size: 8, num_attention_heads: 2 };
       const { build } = fromConfig({ model_type: 'bert', num_hidden_layers: 2, ...sizes });
@@ -26,11 +26,11 @@ describe('the layers that run only on class tokens', () => {
       );
     });
 
-  const dense = (name, settings = {}) => tf.layers.dense({ name, units: 4, ...settings });
-  class Mixing extends dense('stock').constructor {}
+  const dense = (name: string, settings = {}) => tf.layers.dense({ name, units: 4, ...settings });
+  class Mixing extends (dense('stock').constructor as new (settings: object) => ReturnType<typeof dense>) {}
   const seeingAllTokens = {
     'a normalization over tokens': () => tf.layers.layerNormalization({ axis: [1, 2] }),
-    'dropout with a noise shape': () => tf.layers.dropout({ rate: 0.5, noiseShape: [null, 6, 1] }),
+    'dropout with a noise shape': () => tf.layers.dropout({ rate: 0.5, noiseShape: [1, 6, 1] }),
     'an activity regularizer': () => dense('penalized', { activityRegularizer: tf.regularizers.l2() }),
     "a program's subclass": () => new Mixing({ units: 4 }),
     'a convolution': () => tf.layers.conv1d({ filters: 4, kernelSize: 3, padding: 'same' }),

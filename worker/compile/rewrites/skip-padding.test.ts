@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { elementsOf } from '../../engine/tensor.ts';
 import { captureTraining } from '../../graph/capture.ts';
+import type { Node } from '../../graph/graph.ts';
 import { fromConfig } from '../../models/hugging-face/build-model.ts';
 import { defineTraining } from '../../program/define.ts';
 import { skipPadding } from './skip-padding.ts';
@@ -19,7 +20,7 @@ async function skippingMatMuls(rows: number, packedShape?: { samples: number; le
   });
   const request = { program, parameters: {}, batchSize: rows, seed: 0, fusedAttention: true, packedShape };
   const { nodes, values } = skipPadding((await captureTraining(request)).graph);
-  const weightOf = ({ inputs, outputs, attrs }) => (attrs.transposeA ? outputs[0] : inputs.b);
+  const weightOf = ({ inputs, outputs, attrs }: Node) => (attrs['transposeA'] ? outputs[0] : inputs['b']) as number;
   const skipping = nodes.filter(({ inputs }) => 'usedRows' in inputs);
   return skipping.map((node) => elementsOf(values[weightOf(node)]!.shape)).sort((a, b) => a - b);
 }
