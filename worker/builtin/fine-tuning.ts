@@ -53,7 +53,7 @@ export const fineTuningParameters = z.object({
 type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
 
 export const classesParameter = z
-  .array(z.string())
+  .array(z.union([z.string(), z.int().transform(String)], 'must be a name or a whole number'))
   .min(2)
   .refine((names) => new Set(names).size === names.length, 'must not have a name twice')
   .optional();

@@ -290,6 +290,7 @@ async function parquetImages(parameters: ImageParameters, task: ImageTask, isSep
     labelColumn,
     isCut: false,
     numericLabels,
+    isReadingGiven: parameters.numericLabels !== undefined,
   });
   const table = emptyTable(stored.labelIds.length, classes);
   for (const [row, id] of stored.labelIds.entries()) {

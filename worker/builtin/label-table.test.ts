@@ -40,7 +40,10 @@ const cases: Case[][] = [
     ],
     [['a', 'b'], { listFormat: 'indices' }, /has no lists; remove listFormat/],
   ],
-  [[['1,5', '2'], { classes: ['2', '1,5'] }, `${single} class: 2 1,5`]],
+  [
+    [['1,5', '2'], { classes: ['2', '1,5'] }, `${single} class: 2 1,5`],
+    [[1, 3], { classes: [1, 2, 3] }, `${single} class: 1 2 3`],
+  ],
   [
     [[1, 3, 4], headOf(['stars'], 'regression'), 'regression score: stars'],
     [

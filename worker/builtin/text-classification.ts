@@ -112,6 +112,7 @@ const data = textData<Parameters>({
       isCut: isCut(parameters),
       onlyEvaluates: plan.evaluated !== undefined,
       numericLabels,
+      isReadingGiven: parameters.numericLabels !== undefined,
     };
     const targetsIn = ({ corpus, name }: TextPart) =>
       targetsOf({ ...common, source: corpus, scores: corpus.scores, name });

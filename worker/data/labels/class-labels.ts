@@ -31,6 +31,8 @@ export interface LabelRequest {
   onlyEvaluates?: boolean;
   /** The task's decision, if it has one. */
   numericLabels?: NumericLabels | undefined;
+  /** Whether `numericLabels` is the user's parameter. Default: false. */
+  isReadingGiven?: boolean;
 }
 
 export interface LabelMapping {
@@ -101,9 +103,7 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     if (values.has(label)) return values.get(label)!;
     if (label === noLabel && hasAllClasses) return -1;
     const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf(usesNames ? names : indicesOf(classes))}`;
-    const advice = request.onlyEvaluates
-      ? evaluationAdvice(classes, source.classLists.flat())
-      : 'correct it, or list all classes in classes';
+    const advice = adviceOnUnknownLabel(request, found);
     const why = numericLabels === 'indices' && !usesNames ? `, which are the indices of ${textOf(classes)}` : '';
     throw new ProgramError('badData', `${problem}${why}; ${advice}`);
   });
@@ -113,6 +113,13 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const assumesIndices = request.onlyEvaluates && !usesNames && numericLabels === undefined;
   const warnsOfClasses = request.name.startsWith('training') || assumesIndices;
   const doubts = warnsOfClasses ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
+  const indexThatIsName =
+    numericLabels === 'indices' && !usesNames && areAllAmong(found, names) ? withoutNoLabel(found)[0] : undefined;
+  if (indexThatIsName !== undefined && !request.isReadingGiven) {
+    const meaning = `${indexThatIsName} means the class ${textOf(classes[Number(indexThatIsName)])}`;
+    const advice = 'if they are names, set numericLabels: names, and otherwise numericLabels: indices';
+    doubts.push(`the labels are read as indices, as in earlier training, so ${meaning}; ${advice}`);
+  }
   const ownNames = new Set(ownNamedLists.flat());
   const moved = [...renamed].filter(([label]) => ownNames.has(label));
   if (moved.length > 0) {
@@ -126,6 +133,21 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     doubts.push(`${problem}; if the labels count as in that file, set classes to ${textOf(reordered)}`);
   }
   return { classOf, doubts };
+}
+
+const areAllAmong = (labels: readonly string[], names: readonly string[]) =>
+  new Set(withoutNoLabel(labels)).isSubsetOf(new Set(names));
+
+/** @param found the labels of all sources */
+function adviceOnUnknownLabel(request: LabelRequest, found: readonly string[]): string {
+  const { classes, source, numericLabels, onlyEvaluates } = request;
+  const other = numericLabels === 'names' ? 'indices' : 'names';
+  const labelsOfOther = other === 'names' ? classes.map(normalizedLabel) : indicesOf(classes);
+  // Without the rows that do not fit, all other labels would be off by one.
+  if (numericLabels !== undefined && areAllAmong(found, labelsOfOther))
+    return `if the labels are ${other}, set numericLabels: ${other}`;
+  if (onlyEvaluates) return evaluationAdvice(classes, source.classLists.flat());
+  return 'correct it, or list all classes in classes';
 }
 
 /**
@@ -158,14 +180,16 @@ function renamedClasses(lists: readonly ClassList[], classes: readonly string[])
  * @param listsIndices whether a file of the source lists its classes as indices
  */
 function doubtsAboutClasses(
-  { classes, areClassesGiven, isCut, onlyEvaluates, numericLabels }: LabelRequest,
+  { classes, areClassesGiven, isCut, onlyEvaluates, numericLabels, isReadingGiven }: LabelRequest,
   { found, declared, lists }: LabelRequest['written'],
   listsIndices: boolean,
 ): string[] {
   const names = classes.map(normalizedLabel);
   const labelled = withoutNoLabel(found);
-  const usesIndices =
-    (numericLabels === 'indices' && declared.length === 0) || !new Set(labelled).isSubsetOf(new Set(names));
+  const fitsNames = areAllAmong(found, names);
+  const usesIndices = (numericLabels === 'indices' && declared.length === 0) || !fitsNames;
+  // `mapLabels` has its own warning for indices that could be names.
+  const assumesOrder = usesIndices && !fitsNames && !isReadingGiven;
   const present = new Set(found);
   const firstClass = `0 is ${textOf(classes[0])}`;
   const doubts: string[] = [];
@@ -174,11 +198,11 @@ function doubtsAboutClasses(
   if (absent.length > 0 && isCut)
     doubts.push(`the rows within maxRows lack the classes ${textOf(absent)}; remove maxRows, or shuffle the file`);
   if (areClassesGiven) {
-    const mayCountFromOne = usesIndices && !listsIndices && labelled.every(isNumber) && !labelled.includes('0');
+    const mayCountFromOne = assumesOrder && !listsIndices && labelled.every(isNumber) && !labelled.includes('0');
     if (mayCountFromOne) doubts.push(`the labels are indices into classes, where ${firstClass}, but no row has 0`);
     return doubts;
   }
-  if (usesIndices) {
+  if (assumesOrder) {
     // An evaluation keeps the model's head, so it cannot have the classes in another order.
     const [model, advice] = onlyEvaluates
       ? ['model', 'if your labels count in another order, replace them with the names']

@@ -128,10 +128,13 @@ describe('labels for the classes 1, 2 and 3', () => {
     it(`are refused in an evaluation if they are written in the other way, ${title}`, () => {
       const evaluate = (found: string[], trained: Task) => () =>
         read(found, { ...given, trained, onlyEvaluates: true });
-      assert.throws(evaluate(['0', '1', '2'], onNames), /has '0', and not \[ '1', '2', '3' \]; write each label as/);
+      assert.throws(
+        evaluate(['0', '1', '2'], onNames),
+        /has '0', and not \[ '1', '2', '3' \]; if the labels are indices, set numericLabels: indices$/,
+      );
       assert.throws(
         evaluate(names, onIndices),
-        /has '3', and not \[ '0', '1', '2' \], which are the indices of .*; write/,
+        /has '3', and not \[ '0', '1', '2' \], which are the indices of .*; if the labels are names, set numericLabels: names$/,
       );
     });
 
