@@ -88,6 +88,7 @@ const cases: Case[][] = [
   [
     [['0', '1', 'NA'], {}, /'NA' among numbers, .*set classes: \["0", "1"\] and maxSkippedSamples: 20; /],
     [[0, 1, -100], {}, /'-100' among numbers/],
+    [['1', '2', '#DIV/0!'], {}, /'#DIV\/0!' among numbers/],
     [['0', '1', 'NA'], { classes: ['0', '1'], maxSkippedSamples: 20 }, `${single} class: 0 1`],
     [[0, 1, -100], headOf(['LABEL_0']), /'-100' among numbers/],
     [[[0, 2], [-100]], {}, /has -100 in a list/],

@@ -271,8 +271,8 @@ function findJoinedLabel(labels: readonly string[]): string | undefined {
   return labels.find((label, at) => joins(parts[at]!) || (isEnclosed(label) && label.includes(',')));
 }
 
-/** How R, pandas, spreadsheets and PyTorch write a missing label. */
-const missingLabel = /^(NA|#?N\/A|NaN|<NA>|null|None|-100)$/i;
+/** How R, pandas, spreadsheets and PyTorch write a missing label, or a formula that has failed. */
+const missingLabel = /^(NA|#?N\/A|NaN|<NA>|null|None|-100|#(DIV\/0|NULL|NUM|REF|VALUE)!|#NAME\?)$/i;
 
 function refuseMissingLabels(facts: Facts): Refusal | false {
   const { values, rows, hasFractions, lists } = facts;
