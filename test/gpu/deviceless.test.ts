@@ -312,6 +312,24 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         assert.ok(!planned.notes.some((note) => note.startsWith(attentionFallback)), planned.notes.join('\n'));
       });
 
+  for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200'))
+    it(`builds a padding mask of more than 2³¹ elements in blocks, on ${gpu.name} @long`, async () => {
+      const sequenceLength = 2 ** 16;
+      const sizes = { hidden_size: 128, intermediate_size: 128, num_attention_heads: 2, num_hidden_layers: 1 };
+      const { build } = fromConfig({ model_type: 'bert', max_position_embeddings: sequenceLength, ...sizes });
+      const program = defineTraining({
+        model: (tf) => build(tf, { sequenceLength, labels, attentionDropout: 0 }),
+        loss: 'sparseSoftmaxCrossEntropy',
+        optimizer: () => ({ kind: 'adamw', learningRate: 1e-5 }),
+        data: () => [],
+      });
+      const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true };
+      const planned = await planTraining(request, devicelessTarget(settings, gpu, withPlugin));
+      const wholeMaskBytes = 2 * sequenceLength ** 2;
+      assert.ok(peakBytes(planned) < wholeMaskBytes, formatBytes(peakBytes(planned)));
+      assert.ok(!planned.notes.some((note) => note.startsWith(attentionFallback)), planned.notes.join('\n'));
+    });
+
   for (const head of ['trained rows of a tied head', 'LoRA with dropout on an untied lm_head'] as const)
     it(`needs about the memory of a frozen head, with and without a chunked loss: ${head}`, async () => {
       const target = devicelessTarget(settings, gpuModels.find(({ name }) => name === 'h100')!, withPlugin);
