@@ -36,13 +36,13 @@ describe('a validation whose row results rank 0 stores slowly', function () {
   function slowRank0() {
     let stored = Promise.withResolvers<void>();
     stored.resolve();
-    const batches = { posted: 0, unstored: 0, mostUnstored: 0 };
+    const batches = { posted: 0, unstored: 0, maxUnstored: 0 };
     const post: RunRequest['post'] = ({ kind }) => {
       if (kind !== 'rowResults') return;
       stored = Promise.withResolvers();
       batches.posted++;
       batches.unstored++;
-      batches.mostUnstored = Math.max(batches.mostUnstored, batches.unstored);
+      batches.maxUnstored = Math.max(batches.maxUnstored, batches.unstored);
     };
     const store = () => {
       batches.unstored = 0;
@@ -63,7 +63,7 @@ describe('a validation whose row results rank 0 stores slowly', function () {
       return rowsStored();
     };
     await trainSingleRank(training, { state, steps: 0, post, rowsStored: onceStored });
-    assert.deepEqual([batches.posted, batches.mostUnstored], [rowCount, 1]);
+    assert.deepEqual([batches.posted, batches.maxUnstored], [rowCount, 1]);
   });
 
   it('keeps voting while it waits, so that ranks with sharded weights do not time out', async () => {
@@ -85,6 +85,6 @@ describe('a validation whose row results rank 0 stores slowly', function () {
       post(event);
     };
     await trainSingleRank(training, { state, steps: 0, reducer, post: postAsSharded, rowsStored });
-    assert.deepEqual([batches.posted, batches.mostUnstored], [rowCount, 1]);
+    assert.deepEqual([batches.posted, batches.maxUnstored], [rowCount, 1]);
   });
 });

@@ -45,6 +45,11 @@ describe('mapLabels for the classes 1, 2 and 3', () => {
     assert.deepEqual(map(['0', '1'], { ...evaluation, numericLabels: 'indices' }).doubts, []);
   });
 
+  it('still warns of an assumed order if the user has set numericLabels for classes that are no numbers', () => {
+    const { doubts } = map(['0', '1'], { classes: ['no', 'yes'], isReadingGiven: true });
+    assert.match(doubts.join(), /those of the base model are assumed: 0 is 'no'/);
+  });
+
   it('advises the other reading if all labels fit that one, and does not advise removing rows', () => {
     for (const [found, numericLabels, other] of [
       [['0', '1', '2'], 'names', 'indices'],

@@ -188,8 +188,10 @@ function doubtsAboutClasses(
   const labelled = withoutNoLabel(found);
   const fitsNames = areAllAmong(found, names);
   const usesIndices = (numericLabels === 'indices' && declared.length === 0) || !fitsNames;
+  // The parameter confirms nothing about classes that are no numbers.
+  const isConfirmed = isReadingGiven === true && numericLabels !== undefined;
   // `mapLabels` has its own warning for indices that could be names.
-  const assumesOrder = usesIndices && !fitsNames && !isReadingGiven;
+  const assumesOrder = usesIndices && !fitsNames && !isConfirmed;
   const present = new Set(found);
   const firstClass = `0 is ${textOf(classes[0])}`;
   const doubts: string[] = [];
