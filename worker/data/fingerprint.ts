@@ -1,5 +1,5 @@
+import { withMathRandom } from '../engine/seeded-random.ts';
 import type { Batch, Dataset, IndexedDataset } from '../program/define.ts';
-import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
@@ -29,7 +29,7 @@ export interface DataFingerprint {
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
   tokenizer: string;
-  /** A warning, set if the validation data is a stream that gives other samples each time that it is read. */
+  /** A warning, set if the validation data is a stream that draws random numbers while it is read. */
   randomnessProblem: string | undefined;
   /** A warning, set if the data is an iterator and the global batch size is not a multiple of the number of ranks. */
   paddingProblem?: string | undefined;

@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { generator } from '../engine/random.ts';
+import { seededReads, withMathRandom } from '../engine/seeded-random.ts';
 import { asProgramError, callProgram, ProgramError, textOf } from '../errors/program-error.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, Dataset, DatasetInfo, IndexedDataset, TfDataset, TrainingProgram } from '../program/define.ts';
-import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
@@ -60,7 +60,7 @@ const maxExampleSamples = 32;
 const minComparedSamples = 16;
 
 const unseededSplit =
-  'data or validation.data draws random numbers while it is read, so ranks may validate on different samples, or on training samples; split with randomSplit, or before the first shuffle';
+  'data or validation.data draws random numbers while it is read, so validation may measure training samples; split with randomSplit, or before the first shuffle';
 const paddedStream =
   'the ranks do not divide training.globalBatchSize, so the last samples that data yields for a step are masked; make sure that its iterator advances by globalBatchSize per step, or return an indexed dataset';
 
@@ -402,7 +402,8 @@ export class ProgramData implements DataSource {
         }
         return;
       }
-      yield* batchesOfRows(rowsOf(batchesOf(part, data), specs, 'validation batch'), specs, shard);
+      const batches = seededReads(batchesOf(part, data), seed, 'validationReads');
+      yield* batchesOfRows(rowsOf(batches, specs, 'validation batch'), specs, shard);
     } catch (error) {
       throw asProgramError(part, error);
     }
@@ -449,7 +450,7 @@ export class ProgramData implements DataSource {
     const bytes = specs.reduce((sum, each) => sum + 4 * perSample(each), 0);
     const bufferSize = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
     const rowsOfEpoch = (epoch: number) => {
-      const rows = rowsOf(batchesOf('data', dataset), specs, 'element');
+      const rows = rowsOf(seededReads(batchesOf('data', dataset), shard.seed, 'epoch', epoch), specs, 'element');
       return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, epoch)) : rows;
     };
     try {

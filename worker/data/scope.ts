@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
+import { withoutSeed } from '../engine/seeded-random.ts';
 import type { RowLengths, ShorterLength } from '../graph/example.ts';
 import { throttled } from '../io/progress.ts';
-import { withoutSeed } from '../program/seeded-random.ts';
 import type { Length } from './epochs.ts';
 import { SkipBudget } from './sample-error.ts';
 

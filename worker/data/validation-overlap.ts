@@ -1,7 +1,7 @@
+import { withMathRandom } from '../engine/seeded-random.ts';
 import { inspection, lineages, type ShuffledCut } from '../engine/shuffled-cut.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import type { ArrayDataset, Batch, BatchData, Dataset } from '../program/define.ts';
-import { withMathRandom } from '../program/seeded-random.ts';
 import { readInOrder } from './batch.ts';
 import { isTfDataset } from './elements.ts';
 import { readerOf } from './item-reader.ts';

@@ -1,4 +1,5 @@
 import { fileURLToPath } from 'node:url';
+import { withOwnNumbers } from './seeded-random.ts';
 import '@tensorflow/tfjs-backend-cpu';
 import * as core from '@tensorflow/tfjs-core';
 import * as data from '@tensorflow/tfjs-data';
@@ -13,12 +14,18 @@ type Dataset = data.Dataset<core.TensorContainer>;
 type Method = (this: Dataset, ...args: unknown[]) => Dataset;
 const methods = data.Dataset.prototype as unknown as Record<string, Method>;
 
+/** Makes each iteration of `dataset` a stage with its own random numbers. */
+function asStage<Stage extends Dataset>(dataset: Stage): Stage {
+  const iterate = dataset.iterator.bind(dataset);
+  return Object.assign(dataset, { iterator: () => withOwnNumbers(iterate) });
+}
+
 for (const name of 'batch concatenate filter map mapAsync prefetch repeat shuffle skip take'.split(' ')) {
   const derive = methods[name]!;
   methods[name] = function (...args) {
     const derived = derive.apply(this, args);
     lineages.set(derived, derivedLineage(lineages.get(this) ?? {}, name, args));
-    return derived;
+    return asStage(derived);
   };
 }
 
@@ -64,7 +71,7 @@ const generator: typeof data.generator = <T extends core.TensorContainer>(
     }
   });
   lineages.set(dataset, { isGenerated: true });
-  return dataset;
+  return asStage(dataset);
 };
 
 /** Wraps `tf.data.csv`, which does not decode escapes such as `%20` in file URLs. */

@@ -5,6 +5,7 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { z } from 'zod';
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
+import { withMathRandom } from '../engine/seeded-random.ts';
 import { adviceOnPath, ProgramError, textOf } from '../errors/program-error.ts';
 import { applyNetworkSettings } from '../io/network.ts';
 import { lossSchema } from './check-loss.ts';
@@ -12,7 +13,6 @@ import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
 import { callable, matching, optionProblems, options } from './options.ts';
 import { provideToPrograms } from './provided-packages.ts';
-import { withMathRandom } from './seeded-random.ts';
 
 /** Where a training program comes from. Either `builtin` or `module` is always set. */
 export interface ProgramSource {

@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module';
 import type * as tools from '../engine/data-tf.ts';
-import { withoutSeed } from './seeded-random.ts';
+import { withoutSeed } from '../engine/seeded-random.ts';
 
 const require = createRequire(import.meta.url);
 

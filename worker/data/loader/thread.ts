@@ -1,12 +1,12 @@
 import { setImmediate } from 'node:timers/promises';
 import { workerData } from 'node:worker_threads';
+import { withMathRandom } from '../../engine/seeded-random.ts';
 import { textOf } from '../../errors/program-error.ts';
 import { serveCalls } from '../../io/thread-calls.ts';
 import { writeOutputDirectly } from '../../io/thread-output.ts';
 import type { Dataset, IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
-import { withMathRandom } from '../../program/seeded-random.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { SkippedSample } from '../sample-error.ts';
 import type { DataPart } from '../samples.ts';

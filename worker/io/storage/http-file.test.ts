@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { text } from 'node:stream/consumers';
 import { DataServer } from '../../data/testing/data-server.ts';
+import { withMathRandom } from '../../engine/seeded-random.ts';
 import { failureOf } from '../../program/classify.ts';
-import { withMathRandom } from '../../program/seeded-random.ts';
 import { HttpFile, type RetryPolicy } from './http-file.ts';
 
 describe('HttpFile', () => {
