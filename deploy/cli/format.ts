@@ -1,5 +1,7 @@
 import { relative } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { quotationsIn } from '@hayate/crds/quotation.ts';
 import { formatCount, formatSeconds } from '@hayate/worker/format.ts';
 
 /** Formats a duration rounded to seconds, at least 1 s: `22 s`, `3 min 20 s`. */
@@ -28,9 +30,13 @@ export function logTail(pod: string, lines: readonly string[], path?: string): s
     `The last ${what} of ${source}:`,
     ...shown.map((line) => `  ${line}`),
   ];
-  if (!lines.some((line) => line.startsWith('{"level":50,'))) return block(formatCount(lines.length, 'line'), lines);
+  const failure = lines.findLast((line) => line.startsWith('{"level":50,'));
+  if (failure === undefined) return block(formatCount(lines.length, 'line'), lines);
+  // The job's status has the failure's message, but not what that message quotes from the data.
+  const { msg: message = '' } = (parseOptional(failure) ?? {}) as { msg?: string };
+  const quoted = quotationsIn(message).map((each) => `  from the data: ${each.slice(1, -1)}`);
   const output = /-w0-a\d+$/.test(pod) ? [] : lines.filter((line) => !line.startsWith('{"level":'));
-  return output.length === 0 ? [`  see the log of ${source}`] : block('output', output);
+  return [...quoted, ...(output.length === 0 ? [`  see the log of ${source}`] : block('output', output))];
 }
 
 /** Formats a table. The last column is left-aligned; the others are right-aligned. */

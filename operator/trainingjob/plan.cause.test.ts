@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { quotation } from '@hayate/crds/quotation.ts';
 import { conditionOf } from './conditions.ts';
 import {
   completeRestart,
@@ -25,6 +26,16 @@ describe('the cause in the status', () => {
       completeRestart(cluster);
       assert.partialDeepStrictEqual(cluster.status.failures, [{ container: 'worker', exitCode, logTail: log }]);
     }
+  });
+
+  it("keeps the rows that the log quotes out of the log's tail", () => {
+    const skipped = `{"level":40,"msg":"skipped line 8${quotation('PRIVATE')}"}`;
+    const report = '{"level":30,"report":{"completion":{"prompt":"PRIVATE"}},"msg":"finished 2 steps; weights ab"}';
+    const cluster = runningCluster();
+    cluster.terminate('vgg-w0-a1', 137, { message: [skipped.slice(-6), skipped, report].join('\n') });
+    cluster.reconcileOnce();
+    completeRestart(cluster);
+    assert.equal(cluster.status.failures?.[0]?.logTail, '"}\n{"level":40,"msg":"skipped line 8"}');
   });
 
   it('counts a worker that a container restart rule restarted in place', () => {

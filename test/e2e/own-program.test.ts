@@ -47,7 +47,7 @@ console.log(predict([{ area: 100, city: 'Paris' }, { city: 'Lyon', area: '60' }]
 try { predict([{ area: 1, city: 'Lyon' }, { area: 1, city: 'Nice' }]); } catch ({ message }) { console.log(message); }`;
     assert.match(
       await node('--input-type=module', '--eval', script),
-      /^500,180\ncannot predict sample 1: column city has 'Nice'/,
+      /^500,180\ncannot predict sample 1: column city has a value ⟪'Nice'⟫/,
     );
   });
 

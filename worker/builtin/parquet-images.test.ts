@@ -126,7 +126,7 @@ describe('image-classification on Parquet files', () => {
     cpSync(dataFixture('image-paths.parquet'), data);
     await assert.rejects(
       open({ data }),
-      /only the paths of its images, and 'files\/0.jpg' is not.*embed_table_storage/,
+      /only the paths of its images, and that of row 0 ⟪'files\/0.jpg'⟫ is not.*embed_table_storage/,
     );
     mkdirSync(server.path('table/files'));
     for (const at of [0, 1, 2, 3]) cpSync(photo, server.path(`table/files/${at}.jpg`));

@@ -107,9 +107,9 @@ describe('the layouts of popular datasets', function () {
 
     it('keep the errors of messages, and accept an empty list as a prompt', async () => {
       const openWith = (completion: unknown) => open('causal-lm', { data: write({ prompt: [], completion }) });
-      await assert.rejects(openWith({ role: 'bot', content: 'A' }), /unknown role 'bot'/);
+      await assert.rejects(openWith({ role: 'bot', content: 'A' }), /unknown role ⟪'bot'⟫/);
       await assert.rejects(openWith({ from: 'gpt' }), /content of message 1 is missing/);
-      await assert.rejects(openWith([user, { content: 'A' }]), /message 2 has the unknown role/);
+      await assert.rejects(openWith([user, { content: 'A' }]), /message 2 has an unknown role/);
       assert.match((await openWith([user, assistant('A')])).trained, /⟦A/);
     });
   });
@@ -203,7 +203,8 @@ describe('the layouts of popular datasets', function () {
       for (const [name, given, columns, advice] of cases)
         for (const maxSkippedSamples of [0, 1, 100]) {
           const error = await errorOf(open(name, { ...given, maxSkippedSamples }));
-          assert.ok(error.includes(`has the columns ${columns}`), error);
+          const listed = error.includes('a.csv') ? `has 2 columns ⟪${columns}⟫` : `has the columns ${columns}`;
+          assert.ok(error.includes(listed), error);
           assert.match(error, advice);
           assert.doesNotMatch(error, /maxSkippedSamples/);
         }

@@ -1,5 +1,5 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
-import { asProgramError, ProgramError, textOf } from '../errors/program-error.ts';
+import { asProgramError, ProgramError, quotationOf, textOf } from '../errors/program-error.ts';
 import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
 import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
 import { severalLabelsProblem } from '../graph/loss/one-class.ts';
@@ -35,7 +35,12 @@ const isBatch = (batch: Partial<Batch> | null | undefined) => typeof batch?.x ==
 /** Describes an object by its keys only, since the values may be huge. */
 function describeValue(batch: unknown): string {
   const names = typeof batch === 'object' && batch !== null && !Array.isArray(batch) ? Object.keys(batch) : [];
-  return names.length === 0 ? textOf(batch) : `{ ${names.join(', ')} }`;
+  return names.length === 0 ? describeKind(batch) : `{ ${names.join(', ')} }`;
+}
+
+function describeKind(value: unknown): string {
+  if (Array.isArray(value)) return `an array${quotationOf(value)}`;
+  return typeof value === 'string' ? `a string${quotationOf(value)}` : textOf(value);
 }
 
 function notBatches(part: string, dataset: unknown): ProgramError {

@@ -1,4 +1,4 @@
-import { ProgramError, textOf } from '../errors/program-error.ts';
+import { ProgramError, quotationOf } from '../errors/program-error.ts';
 import type { Batch, BatchData, Dataset, TfDataset } from '../program/define.ts';
 import { rejectUnknownKeys } from './samples.ts';
 
@@ -21,7 +21,10 @@ export async function* tfDataBatches(dataset: TfDataset): AsyncGenerator<Batch, 
 function batchOf(element: unknown): Batch {
   const { xs, ys, x = xs, y = ys, sampleWeight } = (element ?? {}) as Readonly<Record<string, unknown>>;
   if (x === undefined) {
-    throw new ProgramError('badBatch', `elements of a dataset must be { xs, ys }, not ${textOf(element)}`);
+    throw new ProgramError(
+      'badBatch',
+      `elements of a dataset must be { xs, ys }, but one is not${quotationOf(element)}`,
+    );
   }
   rejectUnknownKeys('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'sampleWeight']);
   return {
@@ -66,7 +69,7 @@ function arrayOf(name: string, value: unknown): BatchData {
 
 function numberOf(name: string, value: unknown): number {
   if (typeof value === 'number' || typeof value === 'boolean') return Number(value);
-  const problem = `${name} of a dataset element must be numeric, but has ${textOf(value)}; convert it with dataset.map`;
+  const problem = `${name} of a dataset element must be numeric, but has the type ${typeof value}${quotationOf(value)}; convert it with dataset.map`;
   throw new ProgramError('badBatch', problem);
 }
 

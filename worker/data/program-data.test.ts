@@ -150,8 +150,14 @@ describe("a program's data", () => {
 
   it('reports invalid dataset elements', async () => {
     const wrong: readonly [object[], RegExp][] = [
-      [[{ xs: [1, 2], ys: 'setosa' }], /ys of a dataset element must be numeric, but has 'setosa'.*dataset\.map/],
-      [[{ features: [1, 2] }], /elements of a dataset must be \{ xs, ys \}, not \{ features: \[ 1, 2 \] \}/],
+      [
+        [{ xs: [1, 2], ys: 'setosa' }],
+        /ys of a dataset element must be numeric, but has the type string ⟪'setosa'⟫.*dataset\.map/,
+      ],
+      [
+        [{ features: [1, 2] }],
+        /elements of a dataset must be \{ xs, ys \}, but one is not ⟪\{ features: \[ 1, 2 \] \}⟫/,
+      ],
       [[{ xs: [1, 2, 3], ys: 0 }], /element 1: x has 3 values, which is not a multiple of the 2 per sample/],
       [[], /the dataset that data returned has no elements/],
     ];

@@ -1,5 +1,5 @@
 import { generator } from '../engine/random.ts';
-import { ProgramError, type ProgramErrorCode, textOf } from '../errors/program-error.ts';
+import { ProgramError, type ProgramErrorCode, quotationOf, textOf } from '../errors/program-error.ts';
 import { mapBatch } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
@@ -143,7 +143,10 @@ export async function loadSample<T>(
 ): Promise<T | undefined> {
   const check = (item: Batch) => {
     if (typeof item?.x !== 'object')
-      throw new ProgramError('badBatch', `getItem must return { x, y }, not ${textOf(item)}`);
+      throw new ProgramError(
+        'badBatch',
+        `getItem must return { x, y }, but has returned another value${quotationOf(item)}`,
+      );
     rejectUnknownKeys('the result of getItem', item);
     if (item.y?.constructor === Object && Object.values(item.y).some((part) => typeof part === 'number')) {
       const advice = 'write Int32Array.of(value) for a class, and Float32Array.of(value) for a score';

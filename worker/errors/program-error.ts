@@ -1,6 +1,7 @@
 import { isAbsolute, normalize } from 'node:path';
 import { inspect } from 'node:util';
 import { isNativeError } from 'node:util/types';
+import { quotation } from '@hayate/crds/quotation.ts';
 
 export type ProgramErrorCode =
   | 'moduleMissing'
@@ -75,6 +76,9 @@ export function adviceOnPath(error: unknown): string {
   const advice = `write new URL('${path}', import.meta.url), or ./${normalize(path)} for a built-in program`;
   return `; relative paths are resolved against the worker's working directory: ${advice}`;
 }
+
+/** Quotes a value from the data, which only `hayate validate` and the pod's log then show. */
+export const quotationOf = (value: unknown): string => quotation(textOf(value));
 
 const maxCharacters = { error: 4000, value: 200 };
 

@@ -1,3 +1,5 @@
+import { quotation } from '@hayate/crds/quotation.ts';
+
 /** Enough for a safetensors header with 50,000 tensors. */
 const defaultMaxValues = 500_000;
 /** Deeper nesting is rejected, because it could overflow the stack of code that visits the values recursively. */
@@ -20,7 +22,14 @@ export function parseBoundedJson(text: string, maxValues = defaultMaxValues): un
       if (character !== ',' && ++depth > maxDepth) throw new RangeError(`its JSON has more than ${maxDepth} levels`);
     }
   }
-  return JSON.parse(text);
+  try {
+    return JSON.parse(text);
+  } catch (cause) {
+    // V8 quotes the text around an unexpected token. Its other messages give a position instead.
+    const { message } = cause as SyntaxError;
+    if (!message.endsWith('is not valid JSON')) throw cause;
+    throw new SyntaxError(`its JSON has an unexpected token${quotation(message)}`, { cause });
+  }
 }
 
 /** Returns the index of the closing quote of the JSON string that opens at `start`. */

@@ -1,4 +1,5 @@
 import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
+import { withoutQuotations } from '@hayate/crds/quotation.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -151,7 +152,10 @@ const maxTerminationBytes = 4096;
 
 export const finished: Termination = { class: 'done', reason: 'Finished', message: 'finished all steps' };
 
-/** Encodes the termination message, truncating its text to fit 4 KiB. `last` is rank 0's last report. */
+/**
+ * Encodes the termination message for the pod's status. Its text loses the quotations of data, and is truncated to fit
+ * 4 KiB. `last` is rank 0's last report.
+ */
 export function terminationText(
   termination: Omit<Termination, 'reason'> & { reason: string },
   rank: number,
@@ -170,7 +174,7 @@ export function terminationText(
   const details = { blamedRank, startupPlan, report };
   const text = (message: string) =>
     JSON.stringify({ class: cause, reason, rank, step, message, ...details } satisfies TerminationMessage);
-  let message = termination.message;
+  let message = withoutQuotations(termination.message);
   while (Buffer.byteLength(text(message)) > maxTerminationBytes) {
     message = `${message.slice(0, Math.floor(message.length * 0.8))}…`;
   }

@@ -1,5 +1,7 @@
 /* Finds out what state a worker is in, why it has terminated, and which failure is the root cause. */
+
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
+import { withoutQuotations } from '@hayate/crds/quotation.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type StartupPlan, type TerminationMessage, terminationMessage } from '@hayate/crds/worker-report.ts';
@@ -110,8 +112,12 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
  */
 const excerptLength = 700;
 
+/** Matches the end of the line with a worker's final report, which has the prompts of its sample completions. */
+const finalReportEnd = /"msg":"finished \d+ steps; /;
+
 function logTailOf({ message = '' }: Terminated): string | undefined {
-  return message.trim().slice(-2048) || undefined;
+  const lines = message.split('\n').filter((line) => !finalReportEnd.test(line));
+  return withoutQuotations(lines.join('\n')).trim().slice(-2048) || undefined;
 }
 
 /** Describes the init container that made the pod fail. Ignores sidecars, which the kubelet kills after a failure. */

@@ -1,3 +1,4 @@
+import { quotation } from '@hayate/crds/quotation.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { isTrue } from '../files/python-values.ts';
@@ -29,6 +30,7 @@ import {
   withOpeningTag,
 } from './chat-dialect.ts';
 import { compileJinja } from './jinja.ts';
+import { RaisedError } from './jinja-builtins.ts';
 import type { Message, Turn } from './messages.ts';
 import { type Chat, promptLengthOf } from './messages.ts';
 import { remarks } from './remarks.ts';
@@ -125,7 +127,10 @@ export class ChatTemplate {
         messages,
       });
     } catch (cause) {
-      throw new Error(`the chat template raises an error: ${(cause as Error).message}; ${advice}`, { cause });
+      const { message } = cause as Error;
+      const mayQuoteChat = cause instanceof RaisedError && !this.#source.includes(message);
+      const detail = mayQuoteChat ? quotation(message) : `: ${message}`;
+      throw new Error(`the chat template raises an error${detail}; ${advice}`, { cause });
     }
   };
 

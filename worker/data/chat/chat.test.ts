@@ -184,11 +184,11 @@ describe('Chats and completions', () => {
     const raising = "{% if messages[0].role == 'system' %}{{ raise_exception('no system role') }}{% endif %}";
     const chatTemplate = raising + reference.templates['plain']!.replace('m.content + eos_token', 'm.content');
     for (const [row, error] of [
-      [{ messages: [user, { role: 'bot', content: 'a' }] }, /message 2 has the unknown role 'bot'/],
+      [{ messages: [user, { role: 'bot', content: 'a' }] }, /message 2 has an unknown role ⟪'bot'⟫/],
       [{ messages: [user] }, /no assistant turn/],
       [{ messages: [user, { role: 'assistant' }] }, /content of message 2/],
       [{ messages: [{ ...user, role: 'system' }, assistant] }, /raises an error: no system role; change/],
-      [{ messages: [user, { ...assistant, weight: 0.5 }] }, /weight of message 2 is 0.5/],
+      [{ messages: [user, { ...assistant, weight: 0.5 }] }, /weight of message 2 is not 0, 1 or a boolean ⟪0.5⟫/],
       [{ messages: [{ ...user, content: [{ type: 'image' }] }, assistant] }, /only training on text/],
       [{ messages: [user, { from: 'function_call', value: '{"name":"f","arguments":"a"}' }] }, /are not an object/],
       [{ ...good, tools: { name: 'a' } }, /column tools is not a list/],

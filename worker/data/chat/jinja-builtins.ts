@@ -1,3 +1,4 @@
+import { quotation } from '@hayate/crds/quotation.ts';
 import {
   checkLength,
   compare,
@@ -71,7 +72,7 @@ function arithmetic(operator: string, compute: (a: number, b: number) => number)
     const divides = operator === '/' || (operator === '**' && Number(b) < 0);
     const isFloat = divides || typeOf(a) === 'float' || typeOf(b) === 'float';
     if (!Number.isFinite(result) || (!isFloat && Math.abs(result) > Number.MAX_SAFE_INTEGER))
-      throw new RangeError(`${str(a)} ${operator} ${str(b)} is out of range`);
+      throw new RangeError(`the result of ${operator} is out of range${quotation(`${str(a)} ${operator} ${str(b)}`)}`);
     return isFloat ? float(result) : result + 0;
   };
 }
@@ -199,7 +200,7 @@ function methodOf(self: unknown, name: unknown): Callable | undefined {
 }
 
 function elementOf(container: unknown, key: unknown): unknown {
-  if (container === undefined) throw new TypeError(`it reads ${str(key)} of an undefined value`);
+  if (container === undefined) throw new TypeError(`it reads a field${quotation(str(key))} of an undefined value`);
   if (container instanceof Namespace || isDict(container)) return valueAt(container, key);
   const isSequence = typeof container === 'string' || Array.isArray(container);
   return isSequence && ['int', 'bool'].includes(typeOf(key)) ? itemsOf(container).at(Number(key)) : undefined;
@@ -373,11 +374,14 @@ const entriesFrom = ([given = {}]: readonly unknown[], keywords: Keywords) => [
   ...keywords,
 ];
 
+/** The error of `raise_exception`, whose message the template may have built from a chat. */
+export class RaisedError extends Error {}
+
 export const globals = table<Callable>({
   namespace: (positional, keywords) => new Namespace(entriesFrom(positional, keywords)),
   dict: (positional, keywords) => new Map(entriesFrom(positional, keywords)),
   raise_exception: ([message]) => {
-    throw new Error(str(message));
+    throw new RaisedError(str(message));
   },
   strftime_now: ([format]) => asText(format).replaceAll(/%(\w)/g, (code, letter: string) => fixedDate[letter] ?? code),
   range: (positional) => {

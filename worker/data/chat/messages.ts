@@ -1,5 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { textOf } from '../../errors/program-error.ts';
+import { quotationOf } from '../../errors/program-error.ts';
 import { type Dict, fromJson, isDict, unboxed } from '../files/python-values.ts';
 
 export interface ToolCall {
@@ -85,13 +85,13 @@ export function turnOf(given: unknown, name: string): Turn {
   const body = take('content', 'value');
   const role = shareGptRoles.get(speaker) ?? speaker;
   if (typeof role !== 'string' || !roles.includes(role))
-    throw new Error(`${name} has the unknown role ${textOf(role)}, and not one of ${roles.join(', ')}`);
+    throw new Error(`${name} has an unknown role${quotationOf(role)}, and not one of ${roles.join(', ')}`);
 
   let isTrained = true;
   for (const key of trainingFlags.filter((each) => each in fields)) {
     const flag = flagOf(fields[key]);
     if (flag === undefined)
-      throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
+      throw new Error(`the ${key} of ${name} is not 0, 1 or a boolean${quotationOf(fields[key])}`);
     isTrained &&= flag;
     // Only assistant messages count toward the loss, so a flag such as `train: true` has no effect on other roles. In
     // that case, leave the flag in `fields`, so that it is reported as unused.
@@ -142,7 +142,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
     if (type === 'tool_call') result.calls = result.calls.concat(jsonOf(body));
     else if (kind === undefined)
       throw new Error(
-        `${name} has a part of the type ${textOf(type)}, but only training on text is supported; images, audio and video are out of scope, so remove such rows`,
+        `${name} has a part of another type than text${quotationOf(type)}, but only training on text is supported; images, audio and video are out of scope, so remove such rows`,
       );
     else if (typeof body === 'string') result[kind] += body;
     else throw new Error(`the content of ${name} is not a string or a list of text parts`);
@@ -155,11 +155,12 @@ function callOf(given: unknown, name: string): ToolCall {
   const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.
   const { parameters, args, input, ...called } = isObject(call['function']) ? call['function'] : {};
-  if (typeof called['name'] !== 'string') throw new Error(`a tool call of ${name} has no name: ${textOf(given)}`);
+  if (typeof called['name'] !== 'string') throw new Error(`a tool call of ${name} has no name${quotationOf(given)}`);
   const other = parameters ?? args ?? input;
   if (!('arguments' in called) && other === undefined) return call as unknown as ToolCall;
   const values = jsonOf(called['arguments'] ?? other) ?? {};
-  if (!isDict(values)) throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
+  if (!isDict(values))
+    throw new Error(`the arguments of a tool call of ${name} are not an object${quotationOf(values)}`);
   return { ...call, function: { ...called, name: called['name'], arguments: values } };
 }
 

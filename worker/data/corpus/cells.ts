@@ -1,6 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
-import { textOf } from '../../errors/program-error.ts';
+import { quotationOf } from '../../errors/program-error.ts';
 import { isMessage, jsonOf } from '../chat/messages.ts';
 import { remarks } from '../chat/remarks.ts';
 import { unboxed } from '../files/python-values.ts';
@@ -35,7 +35,7 @@ export class Cells {
   readonly remarks = new Set<string>();
 
   constructor(row: unknown, { columns = {}, isCsv = false }: CellOptions) {
-    if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
+    if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns${quotationOf(row)}`);
     this.#row = typeof row === 'string' ? { text: row } : row;
     this.#columns = columns;
     this.isCsv = isCsv;
@@ -101,7 +101,7 @@ export class Cells {
   }
 
   error(column: string, problem: string, advice?: string): Error {
-    const message = `column ${this.nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`;
+    const message = `column ${this.nameOf(column) ?? column} ${problem}${quotationOf(this.#row)}`;
     return this.errorAbout(column, advice === undefined ? message : `${message}; ${advice}`);
   }
 

@@ -1,3 +1,4 @@
+import { quotation } from '@hayate/crds/quotation.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { beginsWith } from '../chat/chat-answer.ts';
@@ -193,7 +194,7 @@ export class Encoder {
   #embedded(ids: number[]): number[] {
     const unknown = ids.find((id) => id >= (this.#settings.vocabSize ?? Infinity));
     if (unknown === undefined) return ids;
-    throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown])}`);
+    throw new Error(`the model has no embedding for a token of the row${quotation(this.#tokenizer.decode([unknown]))}`);
   }
 
   /** Tokenizes prompt and text together, because a token may span their boundary. The prompt's tokens get no labels. */

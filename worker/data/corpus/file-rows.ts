@@ -1,6 +1,7 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { quoted } from '../../format.ts';
+import { quotation } from '@hayate/crds/quotation.ts';
+import { ProgramError, quotationOf, textOf } from '../../errors/program-error.ts';
+import { formatCount, quoted } from '../../format.ts';
 import type { DataFile } from '../files/files.ts';
 import { type Row, readRows } from '../files/rows.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
@@ -37,8 +38,8 @@ export async function* fileRows(
   const { labels, columns, sampleBy = 'line' } = options;
   const labelColumn = labels && (columns?.[labels.column] || labels.column);
   const noColumnsError = (name: string, present: readonly string[]) =>
-    missingMappedColumn(options, name, present, []) ??
-    new ProgramError('badData', `${name} ${explainColumns(present, options)}`);
+    missingMappedColumn(options, name, { names: present }, []) ??
+    new ProgramError('badData', `${name} ${explainColumns({ names: present }, options)}`);
   let ofFile: Pick<FileRow, 'rowFormat' | 'first'> | undefined;
   let offset = 0;
   // A class may be named `1,5`.
@@ -55,7 +56,7 @@ export async function* fileRows(
 function resolveFile(row: Row, options: SourceOptions, skip: (row: SkippedSample) => void) {
   const { file, position, value, isCsv, classNames } = row;
   // An optional column such as `system` may first appear in a later row.
-  const missing = missingMappedColumn(options, file, namesOf(value), optionalColumns);
+  const missing = missingMappedColumn(options, file, columnsIn(row), optionalColumns);
   if (missing !== undefined) throw missing;
   // A label that the file itself names is never corrupt.
   const named = options.labels && classNames && { labels: { ...options.labels, isNamed: true } };
@@ -63,7 +64,7 @@ function resolveFile(row: Row, options: SourceOptions, skip: (row: SkippedSample
   try {
     const format = detectFormat(value, options);
     if (format !== undefined) return { rowFormat: { ...options, ...named, format, isCsv }, first: value };
-    problem = withAdvice(row, `the row ${explainColumns(new Cells(value, options).names, options)}`);
+    problem = withAdvice(row, `the row ${explainColumns({ names: new Cells(value, options).names, isCsv }, options)}`);
   } catch (error) {
     if (error instanceof ProgramError) throw new ProgramError(error.code, `${file}: ${error.message}`);
     problem = new SampleError(file, position, error);
@@ -72,20 +73,30 @@ function resolveFile(row: Row, options: SourceOptions, skip: (row: SkippedSample
   return undefined;
 }
 
-export const namesOf = (row: unknown): string[] => (isObject(row) ? Object.keys(row) : []);
+/** The columns of a row or a file. A CSV file may lack a header, so its names may be the cells of its first row. */
+interface Columns {
+  names: readonly string[];
+  isCsv?: boolean | undefined;
+}
+
+export const columnsIn = ({ value, isCsv }: Row): Columns => ({
+  names: isObject(value) ? Object.keys(value) : [],
+  isCsv,
+});
 
 /** Returns an error if the option `columns` names a column that is neither `present` nor `optional`. */
 export function missingMappedColumn(
   { columns = {} }: SourceOptions,
   file: string,
-  present: readonly string[],
+  { names: present, isCsv }: Columns,
   optional: readonly string[],
 ): ProgramError | undefined {
   const missing = Object.entries(columns).find(
     ([standard, name]) => name && !present.includes(name) && !optional.includes(standard),
   );
   if (missing === undefined) return undefined;
-  const advice = present.length > 0 ? `set it to one of ${textOf(present)}` : 'remove it, as the file has none';
+  const choices = isCsv ? `the names in its header${quotationOf(present)}` : textOf(present);
+  const advice = present.length > 0 ? `set it to one of ${choices}` : 'remove it, as the file has none';
   return new ProgramError('badData', `columns.${missing.join(' is ')}, but ${file} has no such column; ${advice}`);
 }
 
@@ -112,11 +123,13 @@ const maxListedColumns = 40;
  * sentence that begins with "the row" or with a file's name.
  * @param missing the needed column that `names` lacks. Default: `names` has none of the needed columns.
  */
-function explainColumns(names: readonly string[], options: SourceOptions, missing?: string): string {
+function explainColumns({ names, isCsv }: Columns, options: SourceOptions, missing?: string): string {
   const listed = names.slice(0, maxListedColumns).map((name) => quoted(name.slice(0, 48)));
   if (names.length > listed.length) listed.push('…');
   const lack = missing === undefined ? 'not those that the job needs' : `no column ${quoted(missing)}`;
-  const problem = names.length === 0 ? 'has no columns' : `has the columns ${listed.join(', ')}, but ${lack}`;
+  const list = listed.join(', ');
+  const present = isCsv ? `${formatCount(names.length, 'column')}${quotation(list)}` : `the columns ${list}`;
+  const problem = names.length === 0 ? 'has no columns' : `has ${present}, but ${lack}`;
   return `${problem}; ${adviceOnColumns(options)}`;
 }
 
@@ -128,7 +141,7 @@ function explainMissingColumn({ value: row, first: firstRow, rowFormat: options 
   const missing = missingColumnOf(row, options);
   if (missing === undefined) return undefined;
   const cells = new Cells(row, options);
-  const explanation = `the row ${explainColumns(cells.names, options, missing)}`;
+  const explanation = `the row ${explainColumns({ names: cells.names, isCsv: options.isCsv }, options, missing)}`;
   if (missingColumnOf(firstRow, options) === missing) return explanation;
 
   // A preference pair needs no prompt if its answers begin alike, and two texts may do so by chance, with "The". So

@@ -8,7 +8,7 @@ import type { SkippedSample } from '../sample-error.ts';
 import { type Description, indexEntries, rowHashOf } from './corpus-index.ts';
 import type { SourceOptions, TextFormat } from './documents.ts';
 import type { EncodedRow } from './encode.ts';
-import { type FileRow, missingMappedColumn, namesOf } from './file-rows.ts';
+import { columnsIn, type FileRow, missingMappedColumn } from './file-rows.ts';
 
 /** The limit on distinct lists of labels, each of which every thread holds in memory. */
 const maxLists = 1_000_000;
@@ -107,12 +107,7 @@ export class RowCounter {
     if (this.#first === undefined) throw emptyDataset(files);
     const unseen = Object.entries(options.columns ?? {}).filter(([, name]) => this.#unseen.has(name as string));
     if (unseen.length > 0)
-      throw missingMappedColumn(
-        { columns: Object.fromEntries(unseen) },
-        this.#first.file,
-        namesOf(this.#first.value),
-        [],
-      );
+      throw missingMappedColumn({ columns: Object.fromEntries(unseen) }, this.#first.file, columnsIn(this.#first), []);
     const { plain, templated } = this.#prompts;
     const hasStringPrompts = plain + templated > 0 || remarks.stringsAsChat in this.#remarks;
     const hasStringChats = options.appliesTemplate === true && hasStringPrompts;

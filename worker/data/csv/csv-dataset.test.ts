@@ -87,7 +87,7 @@ describe('csvDataset', () => {
     );
     assert.deepEqual(await labelsWith(['Lyon', 'Nice']), [0, 0, 1]);
     assert.deepEqual(await labelsWith(['Lyon', 'Nice', 'lyon']), [0, 2, 1]);
-    await assert.rejects(labelsWith(['Lyon']), /line 4.*column city has 'Nice'/);
+    await assert.rejects(labelsWith(['Lyon']), /line 4.*column city has a value ⟪'Nice'⟫/);
     await assert.rejects(labelsWith([1 as never]), /classes\.0 must be a string; put a number in quotes/);
     await assert.rejects(labelsWith(['Lyon', 'Lyon']), /the class 'Lyon' twice/);
     await assert.rejects(read(rows, { ...options, classes: ['Lyon'] }), /set targetType: 'class'/);
@@ -128,11 +128,8 @@ describe('csvDataset', () => {
   });
 
   it('names the line and the column of what it cannot use', async () => {
-    await assert.rejects(read(`${two}NaN,Lyon,1\n`), /line 4\): column area has 'NaN', which is not a finite number/);
-    await assert.rejects(
-      read(two, { ...options, target: 'cost' }),
-      /no column cost; the columns are area, city, price/,
-    );
+    await assert.rejects(read(`${two}NaN,Lyon,1\n`), /line 4\): column area is not a finite number ⟪'NaN'⟫/);
+    await assert.rejects(read(two, { ...options, target: 'cost' }), /no column cost in the header ⟪area, city, price⟫/);
     await assert.rejects(read(two, { ...options, target: 'area' }), /the column area twice/);
     await assert.rejects(read(`${two}1,Lyon\n`), /line 4/);
     await assert.rejects(read(''), /found no rows/);
@@ -144,7 +141,7 @@ describe('csvDataset', () => {
       [-1, 0, 1, 100],
       [1, 1, 0, 500],
     ]);
-    await assert.rejects(readText('area,city,area,price\n1,Lyon,2,3\n'), /the header has the column area twice/);
+    await assert.rejects(readText('area,city,area,price\n1,Lyon,2,3\n'), /the header has a column twice ⟪area⟫/);
   });
 
   it('does not take a row for blank if only its unused cells are filled', async () => {
@@ -165,7 +162,10 @@ describe('csvDataset', () => {
     checkSameEncoding(training, validation);
     const own = await read('50,Lyon,1\n');
     assert.throws(() => checkSameEncoding(training, own), /other scaling or categories/);
-    await assert.rejects(read('1,Nice,1\n', training.metadata.csv), /city has 'Nice', but the training data has only/);
+    await assert.rejects(
+      read('1,Nice,1\n', training.metadata.csv),
+      /city has a value ⟪'Nice'⟫ that the training data lacks/,
+    );
   });
 
   it('takes both spellings of an accent for one category', async () => {

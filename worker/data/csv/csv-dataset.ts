@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { ProgramError, quotationOf, textOf } from '../../errors/program-error.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
 import { type NumberSpellings, refuseUnclearNumbers } from '../files/decimal-commas.ts';
@@ -173,7 +173,9 @@ function fit(
   const listed = (name: string): CategoricalColumn => {
     const categories = distinctNames(columnNamed(name).texts.map(({ text }) => normalizedLabel(text))).sort();
     if (categories.length <= maxCategories) return { name, categories };
-    throw invalid(`supports ${maxCategories} categories, but ${name} has ${categories.length}: ${textOf(categories)}`);
+    throw invalid(
+      `supports ${maxCategories} categories, but ${name} has ${categories.length}${quotationOf(categories)}`,
+    );
   };
   const features = [...numeric.map((name) => scaled(name, missing === 'mean')), ...categorical.map(listed)];
   if (targetType === 'standardized') return { features, target: scaled(target, false) };

@@ -1,5 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { textOf } from '../../errors/program-error.ts';
+import { quotation } from '@hayate/crds/quotation.ts';
+import { quotationOf, textOf } from '../../errors/program-error.ts';
 import { isSameName, normalizedLabel } from '../labels/class-names.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
@@ -44,13 +45,13 @@ function numberIn(row: Cells, name: string): number | undefined {
   if (text === '') return undefined;
   const value = Number(text);
   if (Number.isFinite(Math.fround(value))) return value;
-  throw new TypeError(`column ${name} has ${textOf(text)}, which is not a finite number`);
+  throw new TypeError(`column ${name} is not a finite number${quotationOf(text)}`);
 }
 
 /** @throws TypeError if the row lacks the column */
 export function textIn(row: Cells, name: string): string {
   if (!Object.hasOwn(row, name))
-    throw new TypeError(`there is no column ${name}; the columns are ${Object.keys(row).join(', ')}`);
+    throw new TypeError(`there is no column ${name} in the header${quotation(Object.keys(row).join(', '))}`);
   const cell = row[name] ?? '';
   return (typeof cell === 'string' ? cell : textOf(cell)).trim();
 }
@@ -61,7 +62,9 @@ export function categoryOf(text: string, { name, categories }: CategoricalColumn
   let index = categories.indexOf(label);
   if (index < 0) index = categories.findIndex((category) => isSameName(category, label));
   if (index >= 0) return index;
-  throw new TypeError(`column ${name} has ${textOf(text)}, but the training data has only ${textOf(categories)}`);
+  throw new TypeError(
+    `column ${name} has a value${quotationOf(text)} that the training data lacks${quotationOf(categories)}`,
+  );
 }
 
 /** Like {@link numberIn}, but returns NaN for an empty cell that counts as the mean. @throws TypeError */

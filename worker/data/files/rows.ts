@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
+import { quotation } from '@hayate/crds/quotation.ts';
 import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
@@ -320,7 +321,7 @@ function columnNames(header: string[], wanted: readonly string[]): string[] {
   const names = given.map((name) => (wanted.includes(name) ? name : (missing.get(name.toLowerCase()) ?? name)));
   const seen = new Set<string>();
   for (const name of names) {
-    if (name !== '' && seen.has(name)) throw new Error(`the header has the column ${name} twice; rename one`);
+    if (name !== '' && seen.has(name)) throw new Error(`the header has a column twice${quotation(name)}; rename one`);
     seen.add(name);
   }
   return names;

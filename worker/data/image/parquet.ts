@@ -3,7 +3,7 @@ import { appendFileSync, closeSync, existsSync, openSync, readFileSync, readSync
 import path from 'node:path';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { version } from '@hayate/crds/version.ts';
-import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { ProgramError, quotationOf } from '../../errors/program-error.ts';
 import { confine, OutsideFolderError, readConfined } from '../../io/local-files.ts';
 import { splitHashOf } from '../content-split.ts';
 import { cachedFolder, failedToCache, tokenCacheDirectory } from '../files/cache.ts';
@@ -167,7 +167,7 @@ function labelOf({ file, position, value }: Row, column: string): string | undef
   if (isWhole || typeof label === 'string' || typeof label === 'boolean')
     return normalizedLabel(String(label)) || undefined;
   if (Number.isNaN(label)) return undefined;
-  const problem = `column ${column} of ${file} has ${textOf(label)} in ${position}, but an image has one class`;
+  const problem = `column ${column} of ${file} has neither a name nor a whole number in ${position}${quotationOf(label)}, but an image has one class`;
   throw new ProgramError('badData', `${problem}; set labelColumn to a column of names or whole numbers`);
 }
 
@@ -184,7 +184,7 @@ function imageOf({ file, position, value }: Row, column: string): Uint8Array | s
   if (typeof named !== 'string') return undefined;
   const target = path.resolve(path.dirname(file), named);
   if (!isRemote(file) && existsSync(target) && isBeside(target, file)) return named;
-  const problem = `${file} has only the paths of its images, and ${textOf(named)} is not a file below its own folder`;
+  const problem = `${file} has only the paths of its images, and that of ${position}${quotationOf(named)} is not a file below its own folder`;
   throw new ProgramError('badData', `${problem}; save the images in it, with dataset.${embedding}`);
 }
 

@@ -1,6 +1,6 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import type * as tokenizers from '@huggingface/tokenizers';
-import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { ProgramError, quotationOf, textOf } from '../../errors/program-error.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
@@ -260,7 +260,9 @@ export async function parseTokenizer(
     // there, but the Python library would not.
     const [embedded] = embeddedWord?.exec(input) ?? [];
     if (embedded !== undefined)
-      throw new Error(`the token in ${textOf(embedded)} is part of a word; turn off its single_word in the tokenizer`);
+      throw new Error(
+        `an added token${quotationOf(embedded)} is part of a word; turn off its single_word in the tokenizer`,
+      );
     // Drop text that is not in the vocabulary, as the Python library does if the tokenizer has no unknown token.
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };

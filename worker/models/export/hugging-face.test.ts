@@ -302,6 +302,6 @@ describe('a merged export', function () {
     const { tokenizer } = await fromPretrained(withSpecialTokens());
     writeFileSync(join(folder, 'a.txt'), 'a cat\nan <image>');
     const opening = textDataset(join(folder, 'a.txt'), { tokenizer, sequenceLength: 8 });
-    await assert.rejects(opening, /line 2.*no embedding for the token <image>/);
+    await assert.rejects(opening, /line 2.*no embedding for a token of the row ⟪<image>⟫/);
   });
 });

@@ -1,3 +1,4 @@
+import { withoutQuotations } from '@hayate/crds/quotation.ts';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { version } from '@hayate/crds/version.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
@@ -368,6 +369,11 @@ function lossySettings({ gradientPrecision, quantization }: WorkerConfig['commun
   };
 }
 
+const publicWarning = ({ reason, message }: ReportedWarning): ReportedWarning => ({
+  reason,
+  message: withoutQuotations(message),
+});
+
 export function workerReport(run: Run): WorkerReport {
   if (run.outcome !== undefined) return { ...run.outcome.report, job: run.job };
   const seconds = stepSeconds(run);
@@ -401,7 +407,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
     ...(run.straggler && { straggler: run.straggler }),
     ...(run.network && { network: run.network }),
-    ...(run.warnings && { warnings: run.warnings }),
+    ...(run.warnings && { warnings: run.warnings.map(publicWarning) }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(schedule && { schedule }),
     ...(memory && { memory }),
