@@ -3,7 +3,15 @@ import { constants, type Stats, type StatsFs } from 'node:fs';
 import { type FileHandle, link, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
 import path from 'node:path';
 import { enforceDeadline, withRetries } from './retry.ts';
-import { type Content, chunksOf, type Entry, type StagedFile, type Storage, type StorageOptions } from './storage.ts';
+import {
+  type Content,
+  chunksOf,
+  copyByReading,
+  type Entry,
+  type StagedFile,
+  type Storage,
+  type StorageOptions,
+} from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
 /** The system calls that {@link FileSystemStorage} uses. Tests replace them to inject faults. */
@@ -89,6 +97,10 @@ export class FileSystemStorage implements Storage {
   }
 
   async copy(from: string, to: string): Promise<void> {
+    if (!(await this.link(from, to))) await copyByReading(this, from, to, maxCallBytes);
+  }
+
+  async link(from: string, to: string): Promise<boolean> {
     await this.createDirectory(path.dirname(to));
     await this.remove(to);
     try {
@@ -96,10 +108,10 @@ export class FileSystemStorage implements Storage {
     } catch (error) {
       if (codeOf(error) === 'ETIMEDOUT') throw error;
       // Some volumes, such as SMB shares, have no hard links.
-      const maxBytes = (await this.stat(from))?.bytes ?? 0;
-      return await this.write(to, { maxBytes, chunks: () => this.#chunksIn(from) });
+      return false;
     }
     await this.#retry(to, () => this.#syncDirectory(path.dirname(to)));
+    return true;
   }
 
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
@@ -141,15 +153,6 @@ export class FileSystemStorage implements Storage {
     const { blocks, bavail, bsize } = await this.#call(this.#calls.statfs, directory);
     // Some network file systems report a size of 0. Treat them as unlimited.
     return blocks === 0 ? Infinity : bavail * bsize;
-  }
-
-  async *#chunksIn(file: string): AsyncGenerator<Uint8Array> {
-    const chunk = new Uint8Array(maxCallBytes);
-    for (let offset = 0; ; offset += chunk.length) {
-      const count = await this.read(file, offset, chunk);
-      yield chunk.subarray(0, count);
-      if (count < chunk.length) return;
-    }
   }
 
   async #writeTemporary(file: string, content: Content): Promise<string> {

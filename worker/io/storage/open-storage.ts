@@ -15,6 +15,7 @@ export function openStorage(options: StorageOptions): Storage {
     write: (file, content) => of(file).write(file, content),
     stage: (file, content) => of(file).stage(file, content),
     copy: (from, to) => of(from).copy(from, to),
+    link: (from, to) => of(from).link(from, to),
     extend: (file, ...rest) => of(file).extend(file, ...rest),
     remove: (file) => of(file).remove(file),
     abortWrites: (directory) => of(directory).abortWrites(directory),

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto';
-import type { CompletedPart } from '@aws-sdk/client-s3';
+import type { CompletedPart, S3ServiceException } from '@aws-sdk/client-s3';
 import { parseS3 } from './location.ts';
 import type { S3Requests } from './s3-client.ts';
 import { type Content, chunksOf, maxBytesIn, type StagedFile } from './storage.ts';
@@ -62,7 +62,9 @@ export async function copyObject(
   const CopySource = [Bucket, ...Key.split('/')].map(encodeURIComponent).join('/');
   const partBytes = Math.max(uploadPartsPerCopiedPart * minPartBytes, Math.ceil(bytes / maxParts));
   if (bytes <= partBytes) {
-    await requests.send(to, (s3, options) => s3.copyObject({ ...parseS3(to), CopySource }, options));
+    await requests.send(to, (s3, options) =>
+      confirmed(s3.copyObject({ ...parseS3(to), CopySource }, options).then((answer) => answer.CopyObjectResult)),
+    );
     return;
   }
   const [first, ...rest] = Array.from({ length: Math.ceil(bytes / partBytes) }, (_, index) => {
@@ -70,6 +72,24 @@ export async function copyObject(
     return { CopySource, CopySourceRange: `bytes=${index * partBytes}-${lastByte}` };
   });
   await (await uploadParts(requests, to, first!, rest)).commit();
+}
+
+/**
+ * S3 sends status 200 before it has finished a copy or an upload, so only an ETag in the body shows success. Any other
+ * body with that status, even one that the SDK cannot parse, becomes an error that is retried.
+ */
+async function confirmed<Result extends { ETag?: string | undefined }>(
+  request: Promise<Result | undefined>,
+): Promise<Result> {
+  const result = await request.catch((error: Partial<S3ServiceException>) => {
+    const isUnreadable = error.$fault === undefined && error.$metadata?.httpStatusCode === 200;
+    if (!isUnreadable) throw error;
+    return undefined;
+  });
+  if (result?.ETag !== undefined) return result;
+  throw Object.assign(new Error('the server has answered with status 200, but without an ETag'), {
+    name: 'InternalError',
+  });
 }
 
 /** The bytes of a part, or the range of another object that has them. */
@@ -99,7 +119,8 @@ async function uploadParts(
       .send<Pick<CompletedPart, 'ETag' | 'ChecksumCRC32'>>(file, async (s3, options) => {
         if (content instanceof Uint8Array)
           return await s3.uploadPart({ ...target, PartNumber, Body: content }, options);
-        return (await s3.uploadPartCopy({ ...target, PartNumber, ...content }, options)).CopyPartResult ?? {};
+        const copying = s3.uploadPartCopy({ ...target, PartNumber, ...content }, options);
+        return await confirmed(copying.then((answer) => answer.CopyPartResult));
       })
       .then(({ ETag, ChecksumCRC32 }) => ({ PartNumber, ETag, ...(created.ChecksumAlgorithm && { ChecksumCRC32 }) }));
     // Avoid an unhandled rejection if the part fails before it is awaited.
@@ -116,7 +137,9 @@ async function uploadParts(
   const commit = async () => {
     try {
       const MultipartUpload = { Parts: await Promise.all(uploads) };
-      await requests.send(file, (s3, options) => s3.completeMultipartUpload({ ...target, MultipartUpload }, options));
+      await requests.send(file, (s3, options) =>
+        confirmed(s3.completeMultipartUpload({ ...target, MultipartUpload }, options)),
+      );
     } catch (error) {
       if (codeOf(error) === 'NoSuchUpload') {
         // A retry gets NoSuchUpload if the first request completed the upload but its response was lost. In that case,

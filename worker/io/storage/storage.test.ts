@@ -322,6 +322,42 @@ describe('S3 storage @e2e', () => {
     assert.ok((await read('copy', 0, large.length + 1)).equals(large));
   });
 
+  it('copies through the worker if the server cannot copy a part, like Google Cloud Storage', async () => {
+    await storage.write(at('f'), [large]);
+    const body = '<?xml version="1.0"?><Error><Code>NotImplemented</Code><Message>Not implemented.</Message></Error>';
+    server.proxy.fail({ status: 400, body }, { matches: /partNumber=.* copy$/ });
+    const limits = { ...partLimits, minPartBytes: 384 << 10 };
+    const refusedBefore = server.proxy.affectedRequests;
+    const copying = new S3Storage({ timeoutMs: () => 50_000 }, server.config, limits);
+    // The parts of a copy must be small for this file to have several, but a server refuses such parts of an upload.
+    copying.write = (file, content) => storage.write(file, content);
+    await copying.copy(at('f'), at('copy'));
+    assert.ok(server.proxy.affectedRequests > refusedBefore);
+    assert.ok((await read('copy', 0, large.length + 1)).equals(large));
+  });
+
+  const declaration = '<?xml version="1.0" encoding="UTF-8"?>\n';
+  for (const [kind, body] of Object.entries({
+    'only white space': `${declaration}   \n`,
+    'an error and a line break': `${declaration}<Error><Code>InternalError</Code></Error>\n`,
+  }))
+    it(`repeats a copy, a part's copy or a completion that gets status 200 with ${kind}`, async () => {
+      const limits = { ...partLimits, minPartBytes: 384 << 10 };
+      const inParts = new S3Storage({ timeoutMs: () => 50_000 }, server.config, limits);
+      const requests: [RegExp, (to: string) => Promise<void>][] = [
+        [/^POST .*uploadId/, (to) => storage.write(to, [large])],
+        [/ copy$/, (to) => storage.copy(at('0'), to)],
+        [/partNumber=.* copy$/, (to) => inParts.copy(at('0'), to)],
+      ];
+      for (const [index, [matches, send]] of requests.entries()) {
+        const failedBefore = server.proxy.affectedRequests;
+        server.proxy.fail({ status: 200, body }, { matches, requests: 1 });
+        await send(at(String(index)));
+        assert.equal(server.proxy.affectedRequests, failedBefore + 1);
+        assert.ok((await read(String(index), 0, large.length + 1)).equals(large));
+      }
+    });
+
   it('has sent even a small staged file before its commit', async () => {
     const staged = await storage.stage(at('f'), text('new'));
     server.proxy.fail('unavailable', { matches: /^PUT/ });

@@ -10,8 +10,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
  * - `unavailable`: requests get 503
  * - `lostResponse`: the server executes the request, and then the connection is closed
  * - `truncate`: the connection is closed within the response body
+ * - an {@link Answer}: requests get that answer
  */
-export type Outage = 'reset' | 'hang' | 'unavailable' | 'lostResponse' | 'truncate';
+export type Outage = 'reset' | 'hang' | 'unavailable' | 'lostResponse' | 'truncate' | Answer;
+
+interface Answer {
+  status: number;
+  body: string;
+}
 
 /** An HTTP proxy that injects outages. */
 export class OutageProxy {
@@ -41,7 +47,7 @@ export class OutageProxy {
 
   /**
    * Starts an outage, which lasts until {@link recover} or for a number of `requests`.
-   * @param options.matches tested against `METHOD /bucket/key?query`
+   * @param options.matches tested against `METHOD /bucket/key?query`, which ends with ` copy` for a copy
    */
   fail(kind: Outage, { matches = /^/, requests = Infinity } = {}): void {
     this.#outage = { kind, matches, requests };
@@ -59,11 +65,14 @@ export class OutageProxy {
   #handle(incoming: IncomingMessage, response: ServerResponse): void {
     const { method, url: path = '', headers } = incoming;
     const outage = this.#outage;
-    const kind = outage?.matches.test(`${method} ${path}`) === true && outage.requests-- > 0 ? outage.kind : undefined;
+    const described = `${method} ${path}${'x-amz-copy-source' in headers ? ' copy' : ''}`;
+    const kind = outage?.matches.test(described) === true && outage.requests-- > 0 ? outage.kind : undefined;
     if (kind !== undefined) this.affectedRequests++;
     if (kind === 'reset') return void response.destroy();
     if (kind === 'hang') return void this.#hanging.push(response);
     if (kind === 'unavailable') return void incoming.resume().on('end', () => response.writeHead(503).end());
+    if (typeof kind === 'object')
+      return void incoming.resume().on('end', () => response.writeHead(kind.status).end(kind.body));
     const target = { host: '127.0.0.1', port: this.#targetPort, method, path, headers, agent: false };
     const forwarded = request(target, (answer) => {
       if (response.destroyed) return void answer.destroy();
