@@ -29,7 +29,7 @@ export class CompanyNetwork {
       '-CAkey',
       'ca.key',
       '-addext',
-      'subjectAltName=DNS:localhost,DNS:api.test,IP:127.0.0.1',
+      'subjectAltName=DNS:localhost,DNS:api.test,DNS:registry-1.docker.io,IP:127.0.0.1',
     );
   }
 

@@ -105,6 +105,7 @@ async function release(staging: string): Promise<void> {
     progress(`building ${imageOf(target)}`);
     await buildImage(tools, { root, target, image: imageOf(target), sourceDigest: digest });
   }
+  copyWithChecksums(staging, options.output);
   for (const image of missing.map(imageOf)) {
     progress(`pushing ${image}`);
     await registry.pushImage(tools, image);
@@ -114,8 +115,7 @@ async function release(staging: string): Promise<void> {
     await registry.pushChart(tools, chart);
   }
 
-  copyWithChecksums(staging, options.output);
-  const source = `oci://${registry.prefix}/charts/hayate --version ${version}${registry.isLoopback ? ' --plain-http' : ''}`;
+  const source = `oci://${registry.chartPrefix}/hayate --version ${version}${registry.isLoopback ? ' --plain-http' : ''}`;
   console.log(`\nReleased Hayate ${version}. Its files are in ${options.output}. To install it:`);
   console.log(`  helm install hayate ${source} --namespace hayate-system --create-namespace --wait`);
 }

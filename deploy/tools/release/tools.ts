@@ -1,5 +1,6 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
+import path from 'node:path';
 import { text } from 'node:stream/consumers';
 
 /** A failure that the user can fix. It is printed without a stack. */
@@ -16,12 +17,15 @@ export interface Tools {
 export function findTools(env: NodeJS.ProcessEnv): Tools {
   const works = (tool: string) => spawnSync(tool, ['version'], { env }).status === 0;
   const candidates = env['CONTAINER_TOOL'] ? [env['CONTAINER_TOOL']] : ['docker', 'podman', 'buildah'];
-  const containerTool = candidates.find(works);
+  const hasBuildx = (tool: string) => spawnSync(tool, ['buildx', 'version'], { env }).status === 0;
+  const containerTool = candidates.find((tool) => works(tool) && (path.basename(tool) !== 'docker' || hasBuildx(tool)));
   const helm = env['HELM'] || 'helm';
   const problems = [
     ...(containerTool
       ? []
-      : [`no container tool works (tried ${candidates.join(', ')}); install one, or start its daemon`]),
+      : [
+          `no container tool works (tried ${candidates.join(', ')}); install one, or start its daemon. Docker needs its Buildx plugin`,
+        ]),
     ...(works(helm) ? [] : [`${helm} was not found; install Helm: https://helm.sh/docs/intro/install`]),
   ];
   if (containerTool === undefined || problems.length > 0) throw new ReleaseError(problems.join('\n'));

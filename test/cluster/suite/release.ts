@@ -96,12 +96,12 @@ describe('npm run release', () => {
     });
   });
 
-  it('explains a refused push, and writes no files @slow', async () => {
+  it('explains a refused push, and has written its files @slow', async () => {
     const output = path.join(directory, 'dist');
     using registry = await startRegistry({ directory, isReadOnly: true });
     const args = ['--registry', `localhost:${registry.port}/ml`, '--output', output, '--images', 'operator'];
     const release = runRelease(args);
     await assert.rejects(release, { stderr: /\nrelease failed: \S+ could not be pushed; .*buildah login .*\n$/ });
-    assert.deepEqual(readdirSync(output), []);
+    assert.ok(readdirSync(output).includes('SHA256SUMS'));
   });
 });
