@@ -21,12 +21,12 @@ export const credentialsMount = {
 /** The DNS name in every job's certificate. No worker looks it up, since peers are identified by the certificate. */
 export const tlsServerName = 'worker.hayate.invalid';
 
-/** The environment variable with the token that a worker demands for /status. An operator of 0.7 sets none. */
+/** The environment variable with the token that a worker demands for /status. */
 export const statusTokenVariable = 'HAYATE_STATUS_TOKEN';
 
 /**
  * Returns the path of a worker's report. The token is in the query, because the API server's pod proxy removes the
- * Authorization header. A worker of 0.7 ignores the query.
+ * Authorization header.
  */
 export function statusPath(token: string | undefined): string {
   return token === undefined ? '/status' : `/status?${new URLSearchParams({ token }).toString()}`;

@@ -107,13 +107,6 @@ describe("A job's worker image", () => {
     });
   }
 
-  it('is that of the pods if an operator of 0.8 has left the version in the status as it was', () => {
-    const cluster = startedBy(runningCluster(), -1, false);
-    cluster.forgeStatus({ workerVersion: version });
-    cluster.reconcile();
-    assert.equal(cluster.status.workerVersion, minorsAway(-1));
-  });
-
   it('keeps its version if a CRD drops it after this operator has created all pods', () => {
     const cluster = startedBy(runningCluster({ failurePolicy: { restartStrategy: 'Recreate' } }), -1);
     kill(cluster);

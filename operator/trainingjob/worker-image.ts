@@ -18,7 +18,7 @@ interface WorkerImage {
   workerVersion: string;
 }
 
-/** Repeats `status.workerVersion` on each pod, because the CRD and the operator of 0.8 do not maintain that field. */
+/** Repeats `status.workerVersion` on each pod, because an older CRD drops that field. */
 const versionAnnotation = 'hayate.dev/worker-version';
 
 /** The limit of `status.workerImage`. */
@@ -59,14 +59,9 @@ export function withWorkerImage(
 }
 
 function startedWith(status: TrainingJobStatus, worker: Pod | undefined): WorkerImage | undefined {
-  const recorded = recordedIn(status);
-  // Between attempts, the status may already name the image of the next pods.
-  if (recorded !== undefined && (worker === undefined || isBetweenAttempts(status))) return recorded;
-  const ofPod = worker && imageOfPod(worker);
-  // The status wins within one version, because an admission webhook may have rewritten the image of the pod.
-  if (ofPod !== undefined && ofPod.workerVersion !== recorded?.workerVersion) return ofPod;
-  // An operator of 0.8 or earlier has stored only the image, whose tag is its version unless `images.tag` was set.
-  return recorded ?? checked(status.workerImage, status.workerImage?.split(':').at(-1));
+  // An operator of 0.8 has stored only the image, whose tag is its version unless `images.tag` was set.
+  const ofTag = () => checked(status.workerImage, status.workerImage?.split(':').at(-1));
+  return recordedIn(status) ?? (worker && imageOfPod(worker)) ?? ofTag();
 }
 
 /** An operator that writes no annotation gives each pod its own image, and has put its version into the config. */

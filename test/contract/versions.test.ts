@@ -71,13 +71,6 @@ describe('version skew between operator and worker', () => {
   }
 });
 
-describe('a job without communication.order', () => {
-  it('has no order in its worker config, which a worker of 0.7.0 reads as Priority', () => {
-    const { communication } = documentFor({ ...read('0.7', 'job.json'), communication: {} });
-    assert.ok(!Object.hasOwn(communication as object, 'order'));
-  });
-});
-
 describe('a worker config', () => {
   const [major = 0, minor = 0] = version.split('.').map(Number);
   const parse = (change: object) =>

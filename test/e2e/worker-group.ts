@@ -3,6 +3,7 @@ import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSy
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { statusPath, statusTokenVariable } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable, localPodIp } from '@hayate/crds/host-ports.ts';
 import { configVariable, encodeWorkerConfig, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import {
@@ -17,6 +18,8 @@ import { credentialsEnv } from '../security/credentials.ts';
 const main = path.resolve(import.meta.dirname, '../../worker/main.ts');
 /** A file for the output of all workers, which a test that hangs would never show. */
 const workerLog = process.env['HAYATE_TEST_WORKER_LOG'];
+
+const statusToken = 'token-of-the-tests';
 
 /** Program for tests, see programs/small.ts. */
 export const small = { module: path.resolve(import.meta.dirname, 'programs/small.ts') };
@@ -106,6 +109,7 @@ export class WorkerProcess {
         NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'],
         HAYATE_TERMINATION_LOG: log,
         HAYATE_POD_IP: localPodIp,
+        [statusTokenVariable]: statusToken,
         [hostPortsVariable]: JSON.stringify(hostPorts),
         ...credentialsEnv(mkdtempSync(path.join(directory, 'credentials-'))),
         ...env,
@@ -171,7 +175,8 @@ export class WorkerProcess {
   }
 
   async get(page: string): Promise<{ status: number; text: string }> {
-    const response = await fetch(`http://${localPodIp}:${this.hostPorts[9464]}${page}`);
+    const target = page === '/status' ? statusPath(statusToken) : page;
+    const response = await fetch(`http://${localPodIp}:${this.hostPorts[9464]}${target}`);
     return { status: response.status, text: await response.text() };
   }
 }

@@ -69,7 +69,7 @@ const metadataSchema = z.strictObject({
       topology: z.record(z.string(), z.unknown()),
       weights: z.array(z.strictObject({ name, layersName: name })).max(100_000),
       weightNaming: z.literal(weightNaming).optional(),
-      /** Makes release 0.8.0 refuse the checkpoint, because it would export the head without its scale. */
+      /** Only release 0.9 has written this field, and nothing reads it. */
       hasScoreScale: z.literal(true).optional(),
       metadata: z.custom<ModelMetadata>((value) => typeof value === 'object' && value !== null).optional(),
       pretrained: z.custom<PretrainedInfo>((value) => typeof value === 'object' && value !== null).optional(),
@@ -165,8 +165,7 @@ export function encodeCheckpoint(
 
 function storedModel(saved: SavedModel): Metadata['model'] {
   const { loading: _, ...model } = saved;
-  const hasScoreScale = model.pretrained?.weights.some(({ scoreScale }) => scoreScale !== undefined);
-  return { ...model, weights: [...model.weights], ...(hasScoreScale && { hasScoreScale }) };
+  return { ...model, weights: [...model.weights] };
 }
 
 /** Returns a copy of a checkpoint header in which the digests of the frozen weights are replaced by `digests`. */

@@ -10,8 +10,8 @@ import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
 import { unmetRequirements } from '../requirements.ts';
 
-/** The previous release: the first commit that calls itself 0.8.0. */
-const previous = '14d4d5d1ffb04564d623305ca6f7224f2787a0e5';
+/** The previous release: the last commit that calls itself 0.9.0. */
+const previous = 'd4cefcd7b2131029364863ef5e1b5d92ef088d33';
 const root = path.resolve(import.meta.dirname, '../../..');
 
 // .ci/run runs this file by its name, despite the tag.

@@ -136,6 +136,11 @@ async function checkAdviceForOldCrd(): Promise<void> {
   await kubectl('apply', '--server-side', '--force-conflicts', '--dry-run=server', '-f', crd);
 }
 
+async function deleteJobs(): Promise<void> {
+  await kubectl('delete', 'trainingjobs', '--all', '--cascade=foreground');
+  await onNode('rm /var/checkpoints/hurry');
+}
+
 async function main(): Promise<void> {
   log(`releasing this checkout as ${current} and ${next}`);
   await releaseAs(current, registry);
@@ -164,10 +169,18 @@ async function main(): Promise<void> {
   const manifest = inPrevious('deploy/examples/custom-program.yaml');
   await run(process.execPath, [inPrevious('deploy/cli/hayate.js'), 'submit', manifest]);
   await waitForSuccess('custom-program');
-  await kubectl('delete', 'trainingjobs', '--all', '--cascade=foreground');
-  await onNode('rm /var/checkpoints/hurry');
+  await deleteJobs();
+
+  log(`starting jobs under ${current}`);
+  await startJobs();
+  log(`rolling back to ${previous}`);
+  await changeOperator(previous, () => helm('rollback', 'hayate'));
+  log('killing workers');
+  assert.deepEqual(await killAndFinish({ running: current, half: current, suspended: current }), expected);
+  await deleteJobs();
 
   log(`starting jobs under ${next}`);
+  await upgradeTo(current);
   await upgradeTo(next);
   while ((await imagesOf('app.kubernetes.io/component=operator')).length > 1) await sleep(500);
   await startJobs();

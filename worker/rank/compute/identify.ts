@@ -50,11 +50,7 @@ export async function identify(
     monitor: validated ? `${validated.monitor.mode} ${validated.monitor.metric}` : 'none',
   };
   return {
-    aspects: {
-      ...Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
-      // After a rollback, release 0.8.0 would take a checkpoint without this for one of 0.7.0.
-      defaults: '2',
-    },
+    aspects: Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
     // Only the summary of a text dataset has a sample.
     ...(data?.summaries.some(({ sample }) => sample !== undefined) && { encodingVersion }),
     ...(data?.plan && { dataPlan: data.plan }),

@@ -12,7 +12,7 @@ import { coalesce, maxHeaderBytes, serveFirstRequest } from './flood-protection.
 export interface TelemetryOptions {
   host: string;
   port: number;
-  /** If set, only a request with this token gets /status, which names the job's files, models and classes. */
+  /** Only a request with this token gets /status, which names the job's files, models and classes. */
   statusToken?: string | undefined;
   metrics: () => Promise<{ contentType: string; text: string }>;
   /** Defaults to always healthy. */
@@ -104,7 +104,7 @@ async function handleRequest(
 }
 
 function hasToken(query: string | undefined, expected: string | undefined): boolean {
-  if (expected === undefined) return true;
+  if (!expected) return false;
   // Compare digests, which have the equal lengths that a comparison in constant time needs.
   const digestOf = (token: string) => hash('sha256', token, 'buffer');
   return timingSafeEqual(digestOf(new URLSearchParams(query).get('token') ?? ''), digestOf(expected));

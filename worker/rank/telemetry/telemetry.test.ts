@@ -271,6 +271,7 @@ describe('telemetry server', () => {
     host,
     port: 0,
     metrics: metrics.render,
+    statusToken: 'a1b2',
     ready: () => ready,
     status: () => workerReport(beginRun(config(), 'wasm', hostFloat32)),
   };
@@ -292,15 +293,15 @@ describe('telemetry server', () => {
   });
 
   it('serves the report of rank 0, and of no other rank', async () => {
-    assert.equal(workerReportSchema.parse(JSON.parse((await get('/status')).text)).job.attempt, 2);
+    assert.equal(workerReportSchema.parse(JSON.parse((await get('/status?token=a1b2')).text)).job.attempt, 2);
     const other = await serveTelemetry({ ...options, status: () => undefined });
-    const response = await fetch(`http://${host}:${other.port}/status`);
+    const response = await fetch(`http://${host}:${other.port}/status?token=a1b2`);
     assert.equal(response.status, 404);
     await other.close();
   });
 
   it('serves its report only for the token of the job, and metrics and probes for anyone', async () => {
-    const guarded = await serveTelemetry({ ...options, statusToken: 'a1b2', ready: () => true });
+    const guarded = await serveTelemetry({ ...options, ready: () => true });
     const statusOf = async (page: string) => (await fetch(`http://${host}:${guarded.port}${page}`)).status;
     try {
       for (const page of ['/status', '/status?token=', '/status?token=a1', '/status?token=a1b2c'])
@@ -310,6 +311,13 @@ describe('telemetry server', () => {
     } finally {
       await guarded.close();
     }
+  });
+
+  it('serves its report to nobody if it has no token', async () => {
+    const unset = await serveTelemetry({ ...options, statusToken: undefined });
+    for (const page of ['/status', '/status?token='])
+      assert.equal((await fetch(`http://${host}:${unset.port}${page}`)).status, 403);
+    await unset.close();
   });
 
   it('is read-only', async () => {
