@@ -12,7 +12,7 @@ import { skipTest } from '../../testing/skip.ts';
 /** Creates an NCCL unique id, which needs NCCL and a network interface but no GPU. */
 const script = `
 import { NcclAllReduce } from '${import.meta.dirname}/all-reduce.ts';
-import { loadPlugin } from '${import.meta.dirname}/../../install/xla/load.ts';
+import { loadPlugin } from '${import.meta.dirname}/../../../install/xla/load.ts';
 const result = { code: 'ok', message: '' };
 try {
   new NcclAllReduce({ plugin: loadPlugin('gpu', process.env), native: {} }).getUniqueId();
