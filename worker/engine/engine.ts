@@ -27,6 +27,11 @@ export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32'
 export type Transfer = number;
 
 export interface Transfers {
+  /**
+   * Returns a transfer that copies nothing. On a GPU, it arrives when the latest execution has ended, provided that the
+   * last result of that execution has not been freed. Otherwise it has already arrived.
+   */
+  endOfExecutions(): Transfer;
   arrived(transfer: Transfer): boolean;
   wait(transfer: Transfer): void;
 }

@@ -108,11 +108,42 @@ describe('the time of a step', () => {
         late = ++sent % 2;
         return send(...args);
       },
-      transfers: { arrived: () => late-- <= 0, wait() {} },
+      transfers: { arrived: () => late-- <= 0, wait() {}, endOfExecutions: () => 0 },
     });
     const result = await trainSingleRank(training, { steps: 6, checkpointEverySteps: 100, clock: () => nowMs });
     const seconds = postedOf(result, 'step').map((step) => step.seconds);
     assert.deepEqual(seconds, Array(6).fill(nowMs / 6000));
+  });
+
+  it('includes its backward pass, also before and after a checkpoint', async () => {
+    const wasm = await openTestEngine('wasm');
+    // A transfer is the time at which it arrives. A forward pass takes one second, and a backward pass two.
+    const device = { nowMs: 0, busyUntilMs: 0 };
+    const wait = (transfer: number) => void (device.nowMs = Math.max(device.nowMs, transfer));
+    const overrides = {
+      send: (...args: Parameters<typeof wasm.send>) => {
+        const [, target] = args;
+        const transfer = wasm.send(...args);
+        const isLoss = target.length === 1;
+        if (!isLoss) return transfer;
+        device.busyUntilMs = Math.max(device.nowMs, device.busyUntilMs) + 3000;
+        return device.busyUntilMs - 2000;
+      },
+      synchronize: () => wait(device.busyUntilMs),
+      transfers: { arrived: (at: number) => at <= device.nowMs, wait, endOfExecutions: () => device.busyUntilMs },
+    };
+    const data = () => Array.from({ length: 6 }, () => ({ x: Float32Array.of(3, 4), y: Float32Array.of(0) }));
+    const request = { parameters: {}, batchSize: 1, seed: 7, recycling: true, singleRank: true };
+    const training = await buildTraining({
+      ...request,
+      engine: extendEngine(wasm, overrides),
+      program: { ...linear, data },
+    });
+    const result = await trainSingleRank(training, { steps: 6, checkpointEverySteps: 3, clock: () => device.nowMs });
+    assert.deepEqual(
+      postedOf(result, 'step').map(({ seconds }) => seconds),
+      [3, 3, 3, 3, 3, 3],
+    );
   });
 
   it('shows a long wait for data in one step, even if the device reports the stall late', async () => {
@@ -127,7 +158,7 @@ describe('the time of a step', () => {
         device.nowMs += 1000;
         return wasm.send(...args);
       },
-      transfers: { arrived: () => !device.isBusy, wait() {} },
+      transfers: { arrived: () => !device.isBusy, wait() {}, endOfExecutions: () => 0 },
       stalls: {
         begin: () => void (device.isBusy = false),
         end: () => void (device.unreportedSeconds = 60),

@@ -1,5 +1,6 @@
 import { gradientBuckets } from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
+import type { Transfer } from '../engine/engine.ts';
 import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { formatPercent } from '../format.ts';
@@ -16,8 +17,10 @@ export interface InFlightPass {
   step: number;
   /** The number of the step's micro-batches that are complete after this pass. */
   microBatchesDone: number;
-  /** All values that the pass copies to the host. The pass ends when the last of them arrives. */
+  /** All values that the pass copies to the host. */
   readings: Reading[];
+  /** Arrives after the backward pass. The loss alone would arrive after the forward pass. */
+  computed: Transfer;
   /** Set when the pass has ended, which may be long before the pass is reported. */
   times?: Times;
   loss: Reading | undefined;
@@ -28,6 +31,11 @@ export interface InFlightPass {
   roundingError?: Reading | undefined;
   /** Set only in the last pass of a step. */
   ofStep?: Peaks & Pick<StepDone, 'hasGradientNorm'>;
+}
+
+/** A pass ends when the last of these transfers arrives. */
+export function transfersOf({ readings, computed }: InFlightPass): Transfer[] {
+  return [...readings.map(({ transfer }) => transfer), computed];
 }
 
 export interface StepReporterOptions {
@@ -64,7 +72,7 @@ export class StepReporter {
   end(pass: InFlightPass, hasPendingUpdate: boolean): void {
     const { step, microBatchesDone, lossWeight = 1 } = pass;
     const { training, reducer, weights, meter, post } = this.#options;
-    for (const { transfer } of pass.readings) training.request.engine.transfers?.wait(transfer);
+    for (const transfer of transfersOf(pass)) training.request.engine.transfers?.wait(transfer);
     reducer.check();
     const loss = pass.loss?.data[0] ?? Number.NaN;
     if (!Number.isFinite(loss) && training.skipVote === undefined) {

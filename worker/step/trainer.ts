@@ -13,7 +13,7 @@ import { MicroBatchSource, type PassInputs } from './micro-batches.ts';
 import { Recordings } from './recordings.ts';
 import { type Reading, type StepContext, StepReader } from './step-context.ts';
 import { type Moment, StepMeter } from './step-meter.ts';
-import { type InFlightPass, StepReporter } from './step-reporter.ts';
+import { type InFlightPass, StepReporter, transfersOf } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { TrialRunner } from './trial-runner.ts';
@@ -185,6 +185,7 @@ export class Trainer {
     const pass = step * this.#microBatches.maxPasses + index;
     this.#losses.next();
     const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder });
+    const computed = this.context.engine.transfers?.endOfExecutions() ?? 0;
     this.#reportInFlight();
     const [loss, ...statistics] = readings;
     this.#skipper?.checkLoss(this.context, loss as Reading);
@@ -192,7 +193,7 @@ export class Trainer {
     const updatedStep = this.#stepUpdatedIn(isLast);
     const hasNorm = this.#squaredNorm !== undefined && updatedStep !== undefined;
     const squaredNorms = hasNorm ? [{ step: updatedStep, reading: statistics[0]! }] : [];
-    return { step: step + 1, ...ofInputs, readings, loss, squaredNorms, roundingError };
+    return { step: step + 1, ...ofInputs, readings, computed, loss, squaredNorms, roundingError };
   }
 
   /** Waits for the other ranks' counts, which also decide the number of the next step's passes. */
@@ -256,7 +257,7 @@ export class Trainer {
     if (shouldDrain) this.#meter.pause();
   }
 
-  /** @param end when the pass counts as ended, if its readings have arrived. The default is now. */
+  /** @param end when the pass counts as ended, if its transfers have arrived. The default is now. */
   #pollInFlight(end?: Moment): void {
     const pass = this.#inFlight;
     if (pass === undefined || pass.times !== undefined) return;
@@ -264,7 +265,7 @@ export class Trainer {
     // On a CPU, the host cannot poll during the next pass, because freeing a buffer blocks until its execution has
     // ended. It would notice the end of this pass one pass too late, so it waits for the readings now.
     if (compiler?.settings.device === 'cpu') for (const { transfer } of pass.readings) transfers?.wait(transfer);
-    const hasEnded = transfers === undefined || pass.readings.every(({ transfer }) => transfers.arrived(transfer));
+    const hasEnded = transfers === undefined || transfersOf(pass).every((transfer) => transfers.arrived(transfer));
     if (hasEnded) pass.times = this.#meter.lap(end);
   }
 

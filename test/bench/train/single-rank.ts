@@ -17,27 +17,29 @@ interface Observer {
   stop(): void;
 }
 
+interface Hooks {
+  observer?: Observer | undefined;
+  /** Awaited during the warm-up, once the engine has loaded its kernels. */
+  pause?: () => Promise<void> | undefined;
+  reducer?: GradientReducer;
+  clock?: () => number;
+}
+
 /**
  * Trains on a single rank and times `steps` steady-state steps. Steps may overlap on the device, so each is timed from
- * the end of the previous step to its own end.
- * @param pause awaited during the warm-up, once the engine has loaded its kernels
+ * the end of the previous step to its own end. The host waits for the device before the first and after the last.
  */
 export async function trainSingleRank(
   training: CompiledTraining,
   steps: number,
   warmupSteps: number = defaultWarmUpSteps,
-  {
-    observer,
-    pause,
-    reducer = singleRankReducer(training),
-  }: { observer?: Observer | undefined; pause?: () => Promise<void> | undefined; reducer?: GradientReducer } = {},
+  { observer, pause, reducer = singleRankReducer(training), clock = () => performance.now() }: Hooks = {},
 ) {
   const counted = warmupSteps + steps;
   const observed = counted + (observer?.steps ?? 0);
   const seconds: number[] = [];
   const exposedSeconds: number[] = [];
   const losses: number[] = [];
-  const endedMs: number[] = [];
   const stepPeaks: StepDone['stepPeak'][] = [];
   const { engine } = training.request;
   let deviceMemory: DeviceMemory | undefined;
@@ -52,10 +54,9 @@ export async function trainSingleRank(
     worldSize: 1,
     steps: Number.MAX_SAFE_INTEGER,
     checkpointEverySteps: Number.MAX_SAFE_INTEGER,
-    clock: () => performance.now(),
+    clock,
     post: (message) => {
       if (message.kind !== 'step') return;
-      endedMs.push(performance.now());
       // The peaks of the warm-up steps include autotuning.
       if (message.step > warmupSteps) stepPeaks.push(message.stepPeak);
       if (message.step === counted) {
@@ -74,16 +75,21 @@ export async function trainSingleRank(
     // Run one extra step, because the last one also applies its own update.
     stopAfter: () => observed + 1,
   });
+  const pausedStep = Math.min(warmupSteps, defaultWarmUpSteps);
+  // These steps drain the pipeline, as for a snapshot. The pause then counts toward no step, and the window holds all
+  // the work of the timed steps and no other.
+  const drained = new Set([pausedStep, warmupSteps, counted]);
+  const endedMs = [clock()];
   while (trainer.shouldContinue()) {
-    // Drain the pipeline before the pause, as for a snapshot, so that the pause counts toward no step.
-    await trainer.step((step) => ({ isValidationStep: false, isSnapshotTime: step === defaultWarmUpSteps }));
-    if (trainer.completedSteps === defaultWarmUpSteps) await pause?.();
+    await trainer.step((step) => ({ isValidationStep: false, isSnapshotTime: drained.has(step) }));
+    if (trainer.completedSteps === pausedStep) await pause?.();
+    endedMs.push(clock());
     await setImmediate(); // as in runTraining
   }
   const peakBytes = Math.max(...stepPeaks.map(({ measuredBytes }) => measuredBytes));
   // Disposing an XLA engine frees its buffers anyway.
   if (engine.compiler === undefined) await trainer.finish(async () => state);
-  const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
+  const [first, last] = [endedMs[warmupSteps], endedMs[counted]] as [number, number];
   return {
     peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */

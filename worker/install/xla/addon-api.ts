@@ -65,6 +65,8 @@ export interface NativeClient {
   download(buffer: number, target: Uint8Array): number;
   readRange(buffer: number, offsetBytes: number, target: Uint8Array): void;
   writeRange(buffer: number, offsetBytes: number, data: Uint8Array): void;
+  /** Returns a transfer that copies nothing, and arrives once the buffer is computed. */
+  readiness(buffer: number): number;
   arrived(transfer: number): boolean;
   wait(transfer: number): void;
   destroy(buffer: number): void;

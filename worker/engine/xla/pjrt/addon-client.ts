@@ -36,7 +36,9 @@ export class AddonClient implements PjrtClient {
   readonly #open: Device['open'];
   #native: NativeClient | undefined;
   #free = { bytes: 0, readMs: -Infinity };
-  readonly #targets = new Map<Transfer, ArrayBufferView>();
+  readonly #targets = new Map<Transfer, ArrayBufferView | undefined>();
+  /** The last result of the latest execution, until it is destroyed. A segment's updated weights come last. */
+  #latestResult: BufferId | undefined;
   /** Keeps page-locked host arrays from being garbage collected while they are registered with the CUDA driver. */
   readonly #pinned: Uint8Array[] = [];
   readonly #hostMarksMs: number[] = [];
@@ -111,6 +113,7 @@ export class AddonClient implements PjrtClient {
       const end = first + this.native.outputCount(id);
       const outputs: BufferId[] = [];
       for (let output = first; output < end; output++) outputs.push(output);
+      this.#latestResult = outputs.at(-1);
       return outputs;
     });
   }
@@ -144,6 +147,14 @@ export class AddonClient implements PjrtClient {
     attempt('XLA execution', () => this.native.writeRange(buffer, offsetBytes, bytesOf(data)));
   }
 
+  endOfExecutions(): Transfer {
+    const buffer = this.#latestResult;
+    if (this.platform === 'cpu' || buffer === undefined) return 0;
+    const transfer = attempt('XLA execution', () => this.native.readiness(buffer));
+    this.#targets.set(transfer, undefined);
+    return transfer;
+  }
+
   arrived(transfer: Transfer): boolean {
     if (this.#targets.has(transfer) && !attempt('download', () => this.native.arrived(transfer))) return false;
     this.wait(transfer);
@@ -157,6 +168,7 @@ export class AddonClient implements PjrtClient {
   }
 
   destroy(buffer: BufferId): void {
+    if (buffer === this.#latestResult) this.#latestResult = undefined;
     attempt('freeing a buffer', () => this.native.destroy(buffer));
   }
 

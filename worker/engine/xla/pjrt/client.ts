@@ -1,5 +1,5 @@
 import type { TensorType } from '../../computation.ts';
-import type { DeviceMemory, Diagnostics, MemoryPool, Transfer } from '../../engine.ts';
+import type { DeviceMemory, Diagnostics, MemoryPool, Transfer, Transfers } from '../../engine.ts';
 
 export type BufferId = number;
 
@@ -18,7 +18,7 @@ export interface Executable {
 export type XlaOptions = Readonly<Record<string, boolean | number | string>>;
 
 /** One device of a PJRT plugin. Tensors are dense and row-major. Every call may throw an EngineError. */
-export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'stalls'> {
+export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'stalls'>, Transfers {
   readonly platform: 'cpu' | 'cuda';
   readonly deviceName: string;
   /** The CUDA compute capability, such as 9.0. It is 0 on the CPU. */

@@ -48,6 +48,7 @@ void AddBufferCalls(const Exports& exports) {
     const auto data = call.span(2);
     std::ranges::copy(data, call.client().HostRange(call.integer(0), call.integer(1), data.size()).begin());
   });
+  exports.Add("readiness", [](Call call) { return call.client().Readiness(call.integer(0)); });
   exports.Add("arrived", [](Call call) { return call.client().Arrived(call.integer(0)); });
   exports.Add("wait", [](Call call) { call.client().Wait(call.integer(0)); });
   exports.Add("awaitReady", [](Call call) { call.client().AwaitReady(call.integer(0)); });

@@ -114,6 +114,12 @@ Id Client::Download(Id buffer, std::span<char> target) {
   return next_id_++;
 }
 
+Id Client::Readiness(Id buffer) {
+  const auto result = PJRT_CALL(plugin, Buffer_ReadyEvent, .buffer = Lookup(buffers_, buffer, "buffer"));
+  transfers_.try_emplace(next_id_, plugin, result.event);
+  return next_id_++;
+}
+
 bool Client::Arrived(Id transfer) { return Lookup(transfers_, transfer, "transfer").IsReady(); }
 
 void Client::Wait(Id transfer) {

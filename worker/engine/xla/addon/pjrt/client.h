@@ -48,6 +48,8 @@ class Client {
   Id View(void* address, const BufferType& type);
   // `target` must stay valid until Wait has returned or the client is destroyed.
   Id Download(Id buffer, std::span<char> target);
+  // Returns a transfer that copies nothing, and arrives once the buffer is computed.
+  Id Readiness(Id buffer);
   bool Arrived(Id transfer);
   void Wait(Id transfer);
   // Waits until the buffer is computed. If the execution that computes the buffer failed, throws its error.
