@@ -20,6 +20,7 @@ export const warningConditions = {
   ChatTemplateUnused: 'WorkerWarning',
   FrozenEndToken: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
+  ExpertFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
   LowDiskSpace: 'WorkerWarning',
   ShortGracePeriod: 'WorkerWarning',

@@ -15,6 +15,7 @@ export const reservedFields = {
     'HAYATE_ENGINE',
     'HAYATE_DEVICE',
     'HAYATE_SHARE_GPU',
+    'HAYATE_EXPERT_KERNELS',
     'HAYATE_LOADER_THREADS',
     'HAYATE_XLA_PLUGIN',
     'HAYATE_NCCL_LIBRARY',

@@ -1,3 +1,4 @@
+import { withExpertSwitch } from '../../worker/engine/choose-engine.ts';
 import { type Engine, type EngineSettings } from '../../worker/engine/engine.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { EngineError } from '../../worker/errors/engine-error.ts';
@@ -36,7 +37,7 @@ export function engineSettings(values: { device: string; precision: string; dete
 /** Opens an engine. Throws RangeError if it is not installed. */
 export async function openBenchEngine(name: 'wasm' | 'xla', settings: EngineSettings): Promise<Engine> {
   try {
-    return await openEngine(name, settings);
+    return await openEngine(name, withExpertSwitch(settings, process.env['HAYATE_EXPERT_KERNELS']));
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== 'engineMissing') throw error;
     throw new RangeError(`--engine ${name}: ${error.message}`, { cause: error });

@@ -9,11 +9,14 @@ import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { parameterCount, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { attentionFallback } from '../../worker/engine/attention-choice.ts';
+import type { Computation } from '../../worker/engine/computation.ts';
+import { computationOf } from '../../worker/engine/engine.ts';
 import { gpuModels } from '../../worker/engine/gpu-models.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { formatBytes } from '../../worker/format.ts';
+import { inputsOf } from '../../worker/graph/graph.ts';
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { type BuildOptions, fromConfig } from '../../worker/models/hugging-face/build-model.ts';
 import { builtInModelTypes } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -109,6 +112,18 @@ const models: Readonly<Record<string, Model>> = {
   vit: { config: { num_hidden_layers: 2 }, options: { labels }, batchSize: 64 },
   resnet: { config: { depths: [1, 1], hidden_sizes: [256, 512] }, options: { labels }, batchSize: 64 },
 };
+
+const withExperts = [
+  ...'granitemoe granitemoehybrid qwen3_moe qwen3_5_moe_text qwen3_next glm4_moe glm4_moe_lite'.split(' '),
+  ...'gemma4_text nemotron_h gpt_oss'.split(' '),
+];
+
+/** Makes a computation of each call of a Triton kernel, because whole models take minutes to compile. */
+function tritonCallsOf({ calls, values }: Computation): Computation[] {
+  return calls
+    .filter(({ attrs }) => attrs['usesTriton'])
+    .map((call) => ({ values, parameters: inputsOf(call), calls: [call], results: call.outputs, updates: [] }));
+}
 
 const headSize512 = ['gemma4_text', 'gemma4_unified_text'];
 const headSize256 = ['gemma3_text', 'qwen3_5_text', 'qwen3_5_moe_text', 'qwen3_next', 'glm4_moe_lite'];
@@ -285,6 +300,26 @@ describe('compiling for a GPU without one @e2e @linux', function () {
           });
         }
   }
+
+  for (const gpu of gpuModels.filter(({ name }) => ['a100', 'l4', 'h100', 'b200'].includes(name)))
+    for (const type of withExperts)
+      it(`compiles the kernels for the experts of ${type} for ${gpu.name} @long`, async () => {
+        const { config, options } = models[type]!;
+        const target = devicelessTarget(settings, gpu, withPlugin);
+        for (const changes of [methods['full training'], methods.LoRA]) {
+          const program = defineTraining({
+            model: (tf) => fromConfig({ model_type: type, ...config }).build(tf, { ...options, ...changes }),
+            loss: 'sparseSoftmaxCrossEntropy',
+            optimizer: () => ({ kind: 'sgd', learningRate: 1e-5 }),
+            data: () => [],
+          });
+          const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true };
+          const { graph } = await planTraining(request, estimatedTarget(settings, true, gpu));
+          const kernels = graph.nodes.map(computationOf).flatMap(tritonCallsOf);
+          assert.ok(kernels.length >= 6, `${kernels.length} kernels`);
+          await target.compiler!.compile(kernels, {});
+        }
+      });
 
   for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200'))
     for (const [sharding, worldSize] of [

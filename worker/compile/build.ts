@@ -28,6 +28,7 @@ import { expectedBaseWeights } from './base-weights.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
+import { describeExpertFallback, ExpertKernelsFailure, expertKernelsOf } from './expert-fallback.ts';
 import { describeFp8 } from './fp8-notes.ts';
 import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
@@ -65,7 +66,7 @@ export interface BuildRequest extends PlannerOptions {
   /** Whether to estimate the peak memory with and without recycling, for the job's reports. */
   comparesRecycling?: boolean;
   /** Called once the model is traced, before the much slower planning and compiling. */
-  onTraced?: (traced: TracedTraining) => void;
+  onTraced?: ((traced: TracedTraining) => void) | undefined;
 }
 
 export function buildOptionsOf(
@@ -180,7 +181,15 @@ export async function planTraining(
   const initializers = stateInitializers(training, optimizer);
   const model = { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) };
   request.onTraced?.({ initializers, model });
-  const chosen = await choosePlan(planner, request.planCache);
+  let chosen: Awaited<ReturnType<typeof choosePlan>>;
+  try {
+    chosen = await choosePlan(planner, request.planCache);
+  } catch (error) {
+    if (!(error instanceof ExpertKernelsFailure)) throw error;
+    target.compiler!.expertKernels!.reject(error.message);
+    // A new planner has none of the old estimates.
+    return await planTraining({ ...request, onTraced: undefined }, target, planner.with({}));
+  }
   const {
     globalNormBytes,
     evaluation,
@@ -225,6 +234,7 @@ export async function planTraining(
       ...describeLora(described.model),
       ...describeRowPacking(planned.rowPacking),
       ...describeFp8(captured, planned.strategy, target),
+      ...describeExpertFallback(target),
       ...(segmentNotes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...segmentNotes]),
       ...(searchNote === undefined ? [] : [searchNote]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
@@ -323,6 +333,7 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     canDouble: training.canDouble,
     plannedBitsPerSecond: choosesSharding ? training.machine.link.bitsPerSecond : undefined,
     layerGradients: layerGradientsOf(graph),
+    expertKernels: expertKernelsOf(graph, targetOf(request.engine)),
   };
 }
 

@@ -111,7 +111,8 @@ async function searchAndCompile(
   const estimated = needsLastResorts ? await search.choose(budgetBytes) : ordinary;
   if (!isWorthCompiling(estimated)) throw await refusal(estimated, true);
 
-  const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
+  // A pool cannot grow, so a second plan for the same engine has to fit into the pool of the first.
+  const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes, target.compiler?.pool?.reservedBytes ?? Infinity);
   const step = request.reservePool && target.compiler && (await planner.builder.orderStep(estimated.strategy));
   const autotuningBytes = largestAutotuningBytes(step?.nodes ?? []);
   const poolBytes = reservePool(planner, estimatedBytes, autotuningBytes);

@@ -13,6 +13,7 @@ import type { OptimizerOptions } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import type { SearchOptions } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
+import { ExpertKernelsFailure } from './expert-fallback.ts';
 import type { Machine, MachineOptions } from './machine.ts';
 import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
 import { type OrderedEvaluation, orderEvaluation, traceEvaluation } from './plan-evaluation.ts';
@@ -87,7 +88,10 @@ export class PlanBuilder {
     this.machine = machine;
   }
 
-  /** Builds and compiles the plan for the full model, and computes its memory use from the sizes that XLA reports. */
+  /**
+   * Builds and compiles the plan for the full model, and computes its memory use from the sizes that XLA reports.
+   * @throws ExpertKernelsFailure before it compiles the plan
+   */
   async compile(strategy: Strategy) {
     const step = await this.orderStep(strategy);
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
@@ -95,7 +99,10 @@ export class PlanBuilder {
     const ordered = await this.orderEvaluation(strategy, step);
     const nodes = [...step.nodes, ...(ordered?.graph.nodes ?? [])];
     const computations = compiler ? nodes.map(computationOf) : [];
-    const segmentNotes = await compiler?.compile(computations, this.request.compilation ?? {});
+    const { compilation = {} } = this.request;
+    const problem = await compiler?.expertKernels?.check(computations, compilation.store);
+    if (problem !== undefined) throw new ExpertKernelsFailure(problem);
+    const segmentNotes = await compiler?.compile(computations, compilation);
 
     const { buckets, sharding, gathers } = step;
     const { countGraph, isSingleMean } = (await this.traceOf(strategy))!;

@@ -1,4 +1,5 @@
 import type { Compiler } from '../engine/engine.ts';
+import { usesExpertKernels } from '../engine/grouped-blocks.ts';
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
@@ -86,7 +87,8 @@ function outlineOptions(
 ): OutlineOptions {
   const { device, precision, deterministic } = settings;
   const forwardSegments = defaultForwardSegments(graph, device, false);
-  return { device, precision, computeCapability, deterministic, recycling: true, forwardSegments };
+  const expertKernels = usesExpertKernels(settings);
+  return { device, precision, computeCapability, deterministic, expertKernels, recycling: true, forwardSegments };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

@@ -3,6 +3,7 @@ import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communi
 import type { Bucket } from '../communication/types.ts';
 import type { QuantizedBits } from '../engine/block-quantization.ts';
 import type { Compiler } from '../engine/engine.ts';
+import { usesExpertKernels } from '../engine/grouped-blocks.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
 import type { Graph, Node } from '../graph/graph.ts';
@@ -138,6 +139,7 @@ export function segmentedStep(
     precision,
     computeCapability,
     deterministic,
+    expertKernels: usesExpertKernels(settings),
     recycling,
     forwardSegments,
     recomputation,

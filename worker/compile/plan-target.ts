@@ -20,12 +20,16 @@ import { type Graph, inputsOf, type Node, type Value } from '../graph/graph.ts';
 import { isContraction } from '../graph/kernel-kinds.ts';
 import { estimateSegmentBytes } from './segments/estimate-bytes.ts';
 
+/** Only a compiler with a device has a pool, and can check kernels. */
+type PlanCompiler = Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> &
+  Partial<Pick<Compiler, 'pool' | 'expertKernels'>>;
+
 /** What the planner needs to know about an engine. */
 export interface PlanTarget {
   /** Peak bytes that a node allocates while it runs. */
   bytesOf: (graph: Graph) => (node: Node) => number;
   /** Set if the step runs as compiled segments. */
-  compiler?: Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> | undefined;
+  compiler?: PlanCompiler | undefined;
   /** Undefined for CPUs, and for a GPU of an unknown model. */
   gpu?: GpuModel | undefined;
   /** Undefined for CPUs, and if the memory is unlimited. */

@@ -58,6 +58,8 @@ export interface BuildSummary {
    * the measured rate depends on the cores as much as on the network.
    */
   plannedBitsPerSecond?: number | undefined;
+  /** Set for a model with experts, in bfloat16 on a GPU. `problem` says why this rank does not use Triton kernels. */
+  expertKernels?: { problem: string | undefined } | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
   /** Set on rank 0 only. Layers are numbered from 1, so index 0 holds the name of layer 1. */

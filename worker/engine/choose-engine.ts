@@ -7,6 +7,8 @@ export interface EngineOverrides {
   engine: string | undefined;
   /** HAYATE_DEVICE */
   device: string | undefined;
+  /** HAYATE_EXPERT_KERNELS */
+  expertKernels?: string | undefined;
 }
 
 export interface EngineRequest {
@@ -39,10 +41,11 @@ export function chooseEngine(
   const problems = [
     ...unknownProblem('HAYATE_ENGINE', engines, overrides.engine),
     ...unknownProblem('HAYATE_DEVICE', devices, overrides.device),
+    ...unknownProblem('HAYATE_EXPERT_KERNELS', ['on', 'off'], overrides.expertKernels),
     ...(device === 'gpu' ? contradictions(overrides, request) : []),
   ];
   if (problems.length > 0) return { ok: false, class: 'configuration', problems };
-  const settings = xlaSettings({ ...request, device });
+  const settings = withExpertSwitch(xlaSettings({ ...request, device }), overrides.expertKernels);
   const choose = (name: EngineName, reason: string): EngineChoice => ({
     ok: true,
     engine: name,
@@ -60,6 +63,11 @@ export function chooseEngine(
 
 export function xlaSettings({ device, precision, deterministic }: EngineRequest): EngineSettings {
   return { device, precision: precisions[precision], ...(deterministic && { deterministic }) };
+}
+
+/** @param value that of HAYATE_EXPERT_KERNELS */
+export function withExpertSwitch(settings: EngineSettings, value: string | undefined): EngineSettings {
+  return value === 'off' ? { ...settings, expertKernels: false } : settings;
 }
 
 /** The requested settings that only XLA implements. */

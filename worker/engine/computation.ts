@@ -55,4 +55,6 @@ export interface Computation {
   updates: readonly { parameter: number; value: number }[];
   /** Set if all ranks must get bit-identical results from equal inputs. Forces deterministic compilation. */
   isReplicated?: boolean;
+  /** Set if compiling takes longer than running. A GPU then does not search for the fastest kernels. */
+  runsOnce?: boolean;
 }

@@ -19,6 +19,8 @@ export interface EngineSettings {
   precision: 'float32' | 'tf32' | 'bfloat16';
   /** Restricts `xla` on a GPU to kernels with bitwise reproducible results. */
   deterministic?: boolean;
+  /** If false, `xla` on a GPU builds the grouped matmuls of experts from ordinary ops, instead of Triton kernels. */
+  expertKernels?: boolean;
 }
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
@@ -109,6 +111,7 @@ export interface Compiler {
   readonly computeCapability: number;
   /** Undefined on the CPU. */
   readonly pool: MemoryPool | undefined;
+  readonly expertKernels: ExpertKernels;
   /**
    * Compiles on background threads. Await the result before passing these computations to `run` or `runBytes`.
    * @returns notes for the user, for example that cuDNN cannot fuse an attention layer
@@ -128,6 +131,19 @@ export interface Compiler {
   overwrite(buffer: Handle, data: Float32Array): void;
 }
 
+/** Guards the Triton kernels of a mixture of experts, which not every GPU or plugin may run correctly. */
+export interface ExpertKernels {
+  /** Why {@link reject} was called. */
+  readonly problem: string | undefined;
+  /**
+   * Runs the kernels of `computations` on a small input, and compares them with ordinary ops.
+   * @returns the problem, if a kernel does not compile or gives other results
+   */
+  check(computations: readonly Computation[], store: ExecutableStore | undefined): Promise<string | undefined>;
+  /** Switches the kernels off in {@link Compiler.settings}, and so in all later plans. */
+  reject(problem: string): void;
+}
+
 /** The memory from which XLA allocates on a GPU. A process has one pool, until it exits. */
 export interface MemoryPool {
   readonly gpu: GpuMemory;
@@ -138,6 +154,8 @@ export interface MemoryPool {
    * @returns the size of the process's pool
    */
   reserve(bytes: number): number;
+  /** What {@link reserve} has returned, if it was called. */
+  readonly reservedBytes?: number | undefined;
 }
 
 /** GPU allocator statistics in bytes, including alignment, library workspaces and the buffers of collectives. */

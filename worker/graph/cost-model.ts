@@ -25,7 +25,7 @@ export function macCount(graph: { values: readonly { shape: readonly number[] }[
     return elementsOf(output) * (a.at(attrs['transposeA'] === true ? -2 : -1) ?? 1);
   }
   const grouped = groupedMatMulOf(node, shapeOf);
-  if (grouped) return grouped.rows * elementsOf(grouped.features);
+  if (grouped) return grouped.rows * grouped.inputFeatures * grouped.outputFeatures;
   if (kernel.startsWith('Attention')) {
     // The forward pass has 2 matmuls. The backward pass has 4, plus 1 to recompute the attention scores.
     const matmuls = kernel === 'Attention' ? 2 : 5;

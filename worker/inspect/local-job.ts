@@ -156,7 +156,11 @@ async function workersEngine(
   env: Env,
 ): Promise<WorkersEngine & { warnings: readonly string[] }> {
   const device = deviceOf(workers);
-  const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
+  const forced = {
+    engine: env['HAYATE_ENGINE'],
+    device: env['HAYATE_DEVICE'],
+    expertKernels: env['HAYATE_EXPERT_KERNELS'],
+  };
   const choice = chooseEngine(forced, { device, ...training, ...communication }, (on) => isInstalled(env, on));
   if (!choice.ok) {
     if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings, warnings: [] };

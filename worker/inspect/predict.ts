@@ -6,7 +6,7 @@ import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { epochsOfSteps, totalSteps } from '../data/epochs.ts';
-import { xlaSettings } from '../engine/choose-engine.ts';
+import { withExpertSwitch, xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
@@ -127,7 +127,7 @@ function workersDevice({ engine, settings }: WorkersEngine, run: DryRun): Device
  * this device are estimated instead of compiled.
  */
 function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
-  const settings = xlaSettings({ device: 'gpu', ...job.spec.training });
+  const settings = withExpertSwitch(xlaSettings({ device: 'gpu', ...job.spec.training }), env['HAYATE_EXPERT_KERNELS']);
   const device = { settings, gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed: false } };
   if (!isInstalled(env, 'gpu'))
     return { ...device, engine: undefined, target: withMemoryLimit(estimatedTarget(settings, true, gpu), env) };

@@ -42,6 +42,8 @@ export interface Environment {
   engine: string | undefined;
   /** HAYATE_DEVICE: cpu or gpu, for jobs that do not request a GPU. */
   device: string | undefined;
+  /** HAYATE_EXPERT_KERNELS: on or off. */
+  expertKernels: string | undefined;
   /** NCCL variables, e.g. 'NCCL_DEBUG=INFO'. */
   nccl: readonly string[];
   /** Whether the parent process holds this process's stdin open. If so, EOF on stdin means that the parent has died. */
@@ -72,6 +74,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     statusToken: env[statusTokenVariable],
     engine: env['HAYATE_ENGINE'],
     device: env['HAYATE_DEVICE'],
+    expertKernels: env['HAYATE_EXPERT_KERNELS'],
     nccl: Object.entries(env).flatMap(([name, value]) => (name.startsWith('NCCL_') ? `${name}=${value}` : [])),
     parentOnStdin: (podIp !== undefined || process !== undefined) && isPipe(0),
   };

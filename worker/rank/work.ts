@@ -22,6 +22,7 @@ import { type Group, type GroupHandlers, openGroup } from './group/group.ts';
 import { saveSnapshot } from './rollback.ts';
 import { type Backend, openBackend } from './start/backend.ts';
 import type { EarlyBuild } from './start/early-build.ts';
+import { agreeOnExpertKernels } from './start/expert-kernels.ts';
 import { answersOf, localRank0, remoteRank0 } from './start/rank0.ts';
 import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
@@ -88,7 +89,8 @@ export async function work(
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const pretrained = await prefetchWeights(attempt, group, downloads, build);
-    const built = await failure.race(build.building);
+    const ownBuild = await failure.race(build.building);
+    const built = await failure.race(agreeOnExpertKernels(ownBuild, config.rank, group.member, attempt.compute));
     startupPlan.built(built);
     log.info('joined the process group and built the model');
 

@@ -121,8 +121,8 @@ versions:
                     description: PodTemplateSpec of a worker; the first container is the worker.
                     default: {}
                     x-kubernetes-validations:
-                      - rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_') || e.name in ['HAYATE_ENGINE', 'HAYATE_DEVICE', 'HAYATE_SHARE_GPU', 'HAYATE_LOADER_THREADS', 'HAYATE_XLA_PLUGIN', 'HAYATE_NCCL_LIBRARY', 'HAYATE_GPU_MEMORY_LIMIT_MIB', 'HAYATE_TOKEN_CACHE', 'HAYATE_LINK_TARGETS']))"
-                        message: environment variables that start with HAYATE_ are reserved for the operator, except HAYATE_ENGINE, HAYATE_DEVICE, HAYATE_SHARE_GPU, HAYATE_LOADER_THREADS, HAYATE_XLA_PLUGIN, HAYATE_NCCL_LIBRARY, HAYATE_GPU_MEMORY_LIMIT_MIB, HAYATE_TOKEN_CACHE, HAYATE_LINK_TARGETS
+                      - rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_') || e.name in ['HAYATE_ENGINE', 'HAYATE_DEVICE', 'HAYATE_SHARE_GPU', 'HAYATE_EXPERT_KERNELS', 'HAYATE_LOADER_THREADS', 'HAYATE_XLA_PLUGIN', 'HAYATE_NCCL_LIBRARY', 'HAYATE_GPU_MEMORY_LIMIT_MIB', 'HAYATE_TOKEN_CACHE', 'HAYATE_LINK_TARGETS']))"
+                        message: environment variables that start with HAYATE_ are reserved for the operator, except HAYATE_ENGINE, HAYATE_DEVICE, HAYATE_SHARE_GPU, HAYATE_EXPERT_KERNELS, HAYATE_LOADER_THREADS, HAYATE_XLA_PLUGIN, HAYATE_NCCL_LIBRARY, HAYATE_GPU_MEMORY_LIMIT_MIB, HAYATE_TOKEN_CACHE, HAYATE_LINK_TARGETS
                       - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].readinessProbe)"
                         message: "remove the readinessProbe of the first container: it must run Hayate's worker, which is ready once it trains"
                       - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '/dev/termination-log'"

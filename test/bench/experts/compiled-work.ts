@@ -88,7 +88,7 @@ function workIn(hlo: string): Pick<Work, 'flops' | 'bytes'> {
   return work;
 }
 
-/** Compiles the experts of one layer of each model for an H100, and reads their work from XLA's optimized modules. */
+/** Compiles one layer's experts as ordinary ops for an H100, and reads their work from XLA's optimized modules. */
 export async function compiledWork(
   models: Readonly<Record<string, Sizes>>,
 ): Promise<(Work & { model: string; method: string })[]> {

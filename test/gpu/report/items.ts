@@ -89,13 +89,12 @@ const passedTests: readonly Item[] = [
   tests('lora', /^the chat example.* with q?lora on/, 480),
   tests('faults', /^after a fault, ranks that share a GPU/, 420),
   tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
+  tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420),
+  tests('packed-rows', /^packed rows of an encoder/, 240),
+  tests('long-sequences', /^the techniques for long sequences/, 480, { minMemoryGiB: 70 }),
 ];
 
-const fp8Tests = tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420);
-
-const packedRowsTests = tests('packed-rows', /^packed rows of an encoder/, 240);
-
-const longSequenceTests = tests('long-sequences', /^the techniques for long sequences/, 480, { minMemoryGiB: 70 });
+const expertKernelTests = tests('expert-kernels', /^the Triton kernels for experts/, 300);
 
 /** Times one step of a sequence that needs all three techniques, within the default budget of a smaller GPU. */
 const longSequence = (name: string, budget: string, minMemoryGiB: number, timeoutSeconds: number): Item =>
@@ -110,35 +109,25 @@ const longSequence = (name: string, budget: string, minMemoryGiB: number, timeou
     },
   );
 
-const claimed = [packedRowsTests, longSequenceTests, fp8Tests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(
-  ({ work }) => ('titles' in work ? [`(?!.*(${work.titles.source}))`] : []),
+const claimed = [expertKernelTests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
+  'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
 );
 
 /** In order of value. */
 export const items: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
   bench('device-memory', 'device-memory', 39, '', { imports: [] }),
-  // These items have failed in a report of this version, or their checks have changed.
-  packedRowsTests,
+  // These items have failed or have never run, or their code has changed.
+  expertKernelTests,
   bench(
-    'classifier',
-    'heads --jobs random-roberta-64 --device gpu --precision bfloat16',
-    20,
-    'heads --jobs random-tiny',
-    peft,
-  ),
-  longSequenceTests,
-  longSequence('llama-8b-80k', '20275Mi', 22, 900),
-  fp8Tests,
-  bench(
-    'llama-8b-fp8',
-    'fine-tuning --cases llama-8b-fp8 --attentions flex_attention --peer-micro-batches 1,2 --memory-budget 45560Mi',
+    'qwen3-moe-lora',
+    'fine-tuning --cases qwen3-moe-lora',
     70,
-    'fine-tuning --cases tiny-fp8 --attentions sdpa --steps 2',
+    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
     peft,
   ),
+  longSequence('llama-8b-80k', '20275Mi', 22, 900),
   ownRun('llama-8b-fp8-one-copy', 'llama-8b-fp8', '11Gi', 16),
-  ownRun('llama-8b-pool', 'llama-8b-lora', '45560Mi', 70),
   fiveKills,
   bench(
     'ddp-alexnet',
@@ -190,15 +179,23 @@ export const items: readonly Item[] = [
   }),
   bench('largest', 'largest', 100),
   longSequence('llama-8b-384k', '72806Mi', 79, 1800),
-  // These items have passed with this version.
+  // These items have passed in an earlier report.
   ...passedTests,
   bench(
-    'qwen3-moe-lora',
-    'fine-tuning --cases qwen3-moe-lora',
-    70,
-    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
+    'classifier',
+    'heads --jobs random-roberta-64 --device gpu --precision bfloat16',
+    20,
+    'heads --jobs random-tiny',
     peft,
   ),
+  bench(
+    'llama-8b-fp8',
+    'fine-tuning --cases llama-8b-fp8 --attentions flex_attention --peer-micro-batches 1,2 --memory-budget 45560Mi',
+    70,
+    'fine-tuning --cases tiny-fp8 --attentions sdpa --steps 2',
+    peft,
+  ),
+  ownRun('llama-8b-pool', 'llama-8b-lora', '45560Mi', 70),
   bench('llama-8b-lora', 'fine-tuning --cases llama-8b-lora', 70, '', peft),
   ownRun('llama-8b-qlora', 'llama-8b-qlora', '12Gi', 16),
   bench(

@@ -65,7 +65,8 @@ export function rowRuleOf(call: KernelCall, shapeOf: ShapeOf, rows: number): Row
   if (isElementwise(call)) return ruleOfElementwise(call, shapeOf, rows);
   if (/^(GroupedLinear|SoftmaxCrossEntropy)/.test(kernel)) {
     const byRow = shapeOf((inputs['groups'] ?? inputs['logits']) as number);
-    return rowAxisOf(byRow, rows) === 0 ? { whole: ['weights'], sums: kernel === 'GroupedLinearGrad' } : undefined;
+    const rule = { whole: ['weights', 'addedWeights'], sums: kernel === 'GroupedLinearGrad' };
+    return rowAxisOf(byRow, rows) === 0 ? rule : undefined;
   }
   const tensors = [...Object.values(inputs).flat(), ...outputs].map(shapeOf);
   const byRow = { whole: ['keys'], sums: false };

@@ -88,9 +88,9 @@ export function estimateSegmentBytes(
   const allocateBlocks = ({ inputs, outputs }: Call, grouped: GroupedMatMul, stage: number) => {
     const { temporaries, sharedCopies } = blockedWork(grouped, gpu ? 'gpu' : 'cpu');
     const bytesPerElement = elementBytes[typeOf(outputs[0]!).type];
-    allocate((temporaries - sharedCopies.weights - sharedCopies.x) * bytesPerElement, stage);
+    allocate((temporaries - sumOf(Object.values(sharedCopies))) * bytesPerElement, stage);
     for (const [operand, elements] of Object.entries(sharedCopies)) {
-      const key = JSON.stringify([operand, inputs[operand], inputs['groups']]);
+      const key = JSON.stringify([inputs[operand], inputs['groups']]);
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };

@@ -16,6 +16,7 @@ import {
 import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { chunkBarriers } from '../rewrites/chunk-loss.ts';
+import { withExpertKernels } from '../rewrites/expert-kernels.ts';
 import { fp8MatMuls } from '../rewrites/fp8-matmuls.ts';
 import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
@@ -33,6 +34,8 @@ export interface OutlineOptions {
   /** The GPU's compute capability, which decides how attention keeps packed rows apart. */
   computeCapability?: number | undefined;
   deterministic?: boolean | undefined;
+  /** Whether grouped matmuls run as Triton kernels. */
+  expertKernels?: boolean | undefined;
   recycling: boolean;
   /** The approximate number of segments in the forward pass. See {@link partition}. */
   forwardSegments?: number | undefined;
@@ -115,7 +118,8 @@ export class Outliner {
 
   constructor(captured: Graph, options: OutlineOptions) {
     const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
-    const rewritten = rewrite(captured, options.transposedCopies !== undefined);
+    const ordinary = rewrite(captured, options.transposedCopies !== undefined);
+    const rewritten = options.expertKernels ? once(ordinary, 'experts', () => withExpertKernels(ordinary)) : ordinary;
     // A GPU would have to report the choice of a size to the host, and a chunk of rows does not begin with token 0.
     const skipsPadding = device === 'cpu' && (options.rowChunks ?? 1) === 1;
     const graph = skipsPadding ? once(rewritten, 'skipPadding', () => skipPadding(rewritten)) : rewritten;

@@ -26,6 +26,7 @@ import type { KernelCall } from '../kernel-call.ts';
 import type { StallTimer } from '../stall-timer.ts';
 import { type DType, elementsOf, type Floats, filledBytes, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { Executables } from './executables.ts';
+import { CheckedExpertKernels } from './expert-check.ts';
 import { evicted, HostRegions } from './host-regions.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 import { isView, singleKernel } from './single-kernel.ts';
@@ -75,10 +76,14 @@ export class XlaEngine implements Engine {
     this.transfers = client;
     this.stalls = client.stalls;
     this.allReduce = allReduce;
+    const expertKernels = new CheckedExpertKernels(this);
     this.compiler = {
-      settings,
+      get settings() {
+        return expertKernels.problem === undefined ? settings : { ...settings, expertKernels: false };
+      },
       computeCapability: client.computeCapability,
       pool: client.pool,
+      expertKernels,
       compile: (computations, options) => executables.compile(computations, options),
       unload: (computations) => executables.unload(computations),
       pin: (memory) => client.pin(memory),

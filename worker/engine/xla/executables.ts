@@ -53,12 +53,17 @@ export class Executables {
         try {
           await add(module);
         } catch (error) {
-          if (!(error instanceof EngineError && error.code === 'outOfMemory')) throw error;
+          if (!(error instanceof EngineError && error.code === 'outOfMemory')) {
+            queue.length = 0;
+            throw error;
+          }
           crowdedOut.push(module);
         }
       }
     };
-    await Promise.all(Array.from({ length: this.#concurrency }, work));
+    // A caller may go on after an error, so no compilation is left running.
+    const outcomes = await Promise.allSettled(Array.from({ length: this.#concurrency }, work));
+    for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
     for (const module of crowdedOut) await add(module);
     // On a GPU, each computation gets its own copy of the executable. A shared executable would have to update the
     // buffer addresses in its CUDA graphs on every call.
@@ -169,11 +174,8 @@ export function lowerModule(
   settings: Omit<AttentionTarget, 'computeCapability'>,
 ): Module {
   const { text, notes, loopIterations } = lowerComputation(computation, { ...settings, platform, computeCapability });
-  const { isReplicated = false } = computation;
   const options =
-    platform === 'cuda'
-      ? gpuOptions(settings.deterministic || isReplicated, loopIterations)
-      : cpuOptionsOf(computation);
+    platform === 'cuda' ? gpuOptionsOf(computation, settings.deterministic, loopIterations) : cpuOptionsOf(computation);
   const key = createHash('sha256')
     .update(JSON.stringify([fingerprint, options]))
     .update(text)
@@ -217,14 +219,19 @@ function cpuOptionsOf(computation: Computation): XlaOptions {
   };
 }
 
-function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
+function gpuOptionsOf(
+  { isReplicated = false, runsOnce }: Computation,
+  deterministic: boolean | undefined,
+  loopIterations: number,
+): XlaOptions {
   return {
-    xla_gpu_exclude_nondeterministic_ops: deterministic,
+    xla_gpu_exclude_nondeterministic_ops: deterministic || isReplicated,
     // Keep bf16 activations in bf16. With excess precision, XLA may store them in f32 between two kernels.
     xla_allow_excess_precision: false,
     // Use cuBLASLt for matmuls. It fuses bias and residual additions, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,
     ...(loopIterations >= minRecurrentIterations && recurrentOptions),
+    ...(runsOnce && { xla_gpu_autotune_level: 0 }),
   };
 }
 

@@ -82,6 +82,11 @@ export class ComputeLink {
     return this.#request({ kind: 'build', ...job }, 'built');
   }
 
+  /** Replaces the result of {@link build}. Call it before {@link connect}. */
+  rebuildWithoutExpertKernels(problem: string): Promise<IdentifiedBuild> {
+    return this.#request({ kind: 'rebuildWithoutExpertKernels', problem }, 'built');
+  }
+
   /**
    * Connects this rank's GPU to its peers. All ranks must call it concurrently.
    * @param timeoutMs timeout for connecting and for every later collective

@@ -34,6 +34,8 @@ export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engin
  */
 export type ToCompute =
   | ({ kind: 'build' } & JobToBuild)
+  /** Plan and compile again, because some rank cannot use the Triton kernels for experts. The response is `built`. */
+  | { kind: 'rebuildWithoutExpertKernels'; problem: string }
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Fill the state with initial weights, unless a checkpoint is restored. The response is `initialized`. */

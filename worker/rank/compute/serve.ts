@@ -23,10 +23,11 @@ import {
   type TracedTraining,
 } from '../../compile/build.ts';
 import { forEvaluation } from '../../compile/evaluation-only.ts';
+import { expertFallback } from '../../compile/expert-fallback.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
 import { warmupWarnings } from '../../compile/optimizer/learning-rate.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
-import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
+import type { BuildSummary, DeviceHandshake, IdentifiedBuild } from '../../compile/summary.ts';
 import { feedSpecs } from '../../data/batch.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { epochsMessages, totalSteps } from '../../data/epochs.ts';
@@ -35,7 +36,14 @@ import type { OverlapReport } from '../../data/validation-overlap.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
 import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
 import { describeAccount } from '../../engine/device-memory.ts';
-import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
+import {
+  computationOf,
+  type DeviceAllReduce,
+  type Engine,
+  type EngineName,
+  type EngineSettings,
+  type ExecutableStore,
+} from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
@@ -113,6 +121,8 @@ class Compute {
   };
   readonly #stateLock = new StateLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
+  /** The part of the build's summary that does not depend on the plan. */
+  #jobFacts: (Partial<BuildSummary> & Pick<IdentifiedBuild, 'identity'>) | undefined;
   #base: BaseWeights | undefined;
   #data: Promise<DataThread> | undefined;
   #overlap: OverlapReport | undefined;
@@ -148,6 +158,8 @@ class Compute {
     switch (message.kind) {
       case 'build':
         return this.#build(message);
+      case 'rebuildWithoutExpertKernels':
+        return this.#rebuildWithoutExpertKernels(message.problem);
       case 'connect':
         return this.#connect(message);
       case 'initialize':
@@ -227,9 +239,6 @@ class Compute {
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
-    this.#base = new BaseWeights(compiled);
-    const { allReduce } = compiled.request.engine;
-    const built = describeTraining(compiled);
     const fingerprint = data && (await fingerprinting);
     this.#warn('UnseededData', fingerprint?.randomnessProblem);
     if (training.program.builtin === undefined) this.#warn('PaddedIterator', fingerprint?.paddingProblem);
@@ -254,17 +263,42 @@ class Compute {
     if (settings.precision === 'bfloat16') this.#warn('AttentionFallback', fallback);
     const { samples } = compiled.data;
     const dataMessages = [...summaries.map(({ message }) => message), ...epochsMessages(training, samples)];
-    this.#post({
-      ...built,
+    this.#jobFacts = {
       ...(dataMessages.length > 0 && { data: dataMessages }),
       identity: await identify(config, compiled, fingerprint),
       ...(split && { split }),
       hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
-      ...(config.rank === 0 && rank0Info(compiled)),
-      ...((config.rank === 0 || hasShardedWeights(built.layout)) && initialWeightsOf(compiled)),
-      ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
+    };
+    this.#announceBuild();
+  }
+
+  async #rebuildWithoutExpertKernels(problem: string): Promise<void> {
+    const built = this.#requireBuilt();
+    const { request, data, graph, validation } = built.training;
+    const compiler = request.engine.compiler!;
+    compiler.expertKernels.reject(problem);
+    compiler.unload([...graph.nodes, ...(validation?.evaluation.graph.nodes ?? [])].map(computationOf));
+    this.#built = { ...built, training: await buildTraining({ ...request, data, onTraced: undefined }) };
+    this.#announceBuild();
+  }
+
+  #announceBuild(): void {
+    const { training, config } = this.#requireBuilt();
+    const { allReduce } = training.request.engine;
+    const built = describeTraining(training);
+    this.#base = new BaseWeights(training);
+    this.#warn(
+      'ExpertFallback',
+      training.notes.find((note) => note.startsWith(expertFallback)),
+    );
+    this.#post({
+      ...built,
+      ...this.#jobFacts!,
+      ...(config.rank === 0 && rank0Info(training)),
+      ...((config.rank === 0 || hasShardedWeights(built.layout)) && initialWeightsOf(training)),
+      ...(allReduce !== undefined && config.worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
   }
 

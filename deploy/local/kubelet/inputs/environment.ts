@@ -34,6 +34,7 @@ const inherited: readonly string[] = [
   // Engine and device selection, thread counts, and library locations.
   'HAYATE_ENGINE',
   'HAYATE_DEVICE',
+  'HAYATE_EXPERT_KERNELS',
   'PJRT_NPROC',
   'HAYATE_LOADER_THREADS',
   'HAYATE_GPU_MEMORY_LIMIT_MIB',

@@ -50,11 +50,16 @@ export class AddonClient implements PjrtClient {
     this.computeCapability = device.computeCapability;
     this.fingerprint = device.fingerprint;
     this.#open = device.open;
+    let reservedBytes: number | undefined;
     this.pool = device.memory && {
       ...device.memory,
       reserve: (bytes) => {
         this.#native ??= device.open(bytes);
-        return this.memory()!.reserved;
+        reservedBytes = this.memory()!.reserved;
+        return reservedBytes;
+      },
+      get reservedBytes() {
+        return reservedBytes;
       },
     };
     this.stalls = this.platform === 'cuda' ? this.#gpuStallTimer() : new HostStallTimer(() => this.synchronize());

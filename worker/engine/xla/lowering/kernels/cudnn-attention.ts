@@ -1,7 +1,7 @@
 import { cudnnWorkspaceBytes } from '../../../attention-choice.ts';
 import type { TensorType } from '../../../computation.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { broadcast, range, select, sizeOf, transpose } from '../stablehlo/ops.ts';
+import { broadcast, layoutText, rowMajorLayout, select, sizeOf, transpose } from '../stablehlo/ops.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
 import type { Inputs, Target } from './lowering.ts';
 import type { PackedDocuments } from './packed-documents.ts';
@@ -119,15 +119,13 @@ function customCall(
     },
     ...dots,
   };
-  const layout = (minorToMajor: number[]) => `dense<[${minorToMajor.join()}]> : tensor<${minorToMajor.length}xindex>`;
-  const rowMajor = ({ shape }: TensorType) => layout(range(shape.length).reverse());
   const results = q.builder.variadic('custom_call', operands, types, {
     call_target_name: `"__cudnn$fmha${bias === undefined ? '' : 'ScaleBias'}${pass}"`,
     api_version: '2 : i32',
     backend_config: JSON.stringify(JSON.stringify({ cudnn_fmha_backend_config: config })),
-    operand_layouts: `[${operands.map(rowMajor).join()}]`,
+    operand_layouts: `[${operands.map(rowMajorLayout).join()}]`,
     // Store the [B, H, T, D] results in the memory order [B, T, H, D], so that transposing them costs nothing.
-    result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layout([3, 1, 2, 0]) : rowMajor(type))).join()}]`,
+    result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layoutText([3, 1, 2, 0]) : rowMajorLayout(type))).join()}]`,
   });
   return results.slice(0, -1).map((result) => (result.shape.length === 4 ? transpose(result, [0, 2, 1, 3]) : result));
 }

@@ -1,5 +1,5 @@
 import type { GroupedLinearAttrs } from '../../../../layers/grouped-linear.ts';
-import { cpuBlockRows, gpuBlocking } from '../../../grouped-blocks.ts';
+import { cpuBlockRows, gpuBlocking, type TritonAttrs } from '../../../grouped-blocks.ts';
 import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { argsort, type Capture, dynamicRow, forLoop, withDynamicRow } from '../stablehlo/control.ts';
@@ -25,13 +25,15 @@ import {
   transpose,
 } from '../stablehlo/ops.ts';
 import { convert } from '../stablehlo/types.ts';
+import { column, sortByGroup } from './grouped-order.ts';
+import { gradientInTriton, linearInTriton } from './grouped-triton.ts';
 import { oneHotMask } from './indexing.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 /*
  * A grouped matmul multiplies each token with the k weight matrices that the token is routed to, as in a mixture of
  * experts. This file builds it from ordinary ops, because XLA's `ragged_dot` would multiply each token with every
- * matrix.
+ * matrix. The planner may choose the faster kernels of grouped-triton.ts instead.
  *
  * An assignment is one token-matrix pair, given as an index into the input `groups`. The assignments of one matrix form
  * a group, and each group is cut into blocks (see grouped-blocks.ts). On a CPU, a loop visits only the nonempty blocks.
@@ -39,32 +41,12 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
  * every iteration.
  */
 
-interface Sorted {
-  /** The indices of all token-matrix pairs, sorted by matrix. */
-  order: Tensor;
-  /** For each matrix, the index in `order` where its token-matrix pairs start. */
-  starts: Tensor;
-  sizes: Tensor;
-}
-
-/**
- * Sorts token-matrix pairs by matrix. Each grouped matmul of a layer calls this function, but the sort runs only once,
- * because identical ops are merged.
- */
-function sortByGroup(groups: Tensor, numGroups: number): Sorted {
-  const groupOf = reshape(groups, [elementsOf(groups.shape)]);
-  const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
-  return { order: argsort(groupOf), starts: sub(scan('sum', sizes, 0), sizes), sizes };
-}
-
 /** Blocks of token-matrix pairs. Both tensors have the shape `[blocks, rows]`, or `[rows]` for a single block. */
 interface Blocks {
   assignments: Tensor;
   /** False for padding rows. For a padding row, `assignments` holds an arbitrary valid index. */
   isUsed: Tensor;
 }
-
-const column = (x: Tensor) => reshape(x, [...x.shape, 1]);
 
 function blocksAt(order: Tensor, firstPositions: Tensor, groupEnds: Tensor, blockRows: number): Blocks {
   const positions = add(column(firstPositions), order.builder.iota([blockRows], 0));
@@ -217,10 +199,11 @@ function linearOnGpu(
 ): Tensor {
   const type = operandType(precision);
   const { first, extra, groupOfExtra, slots } = layOutForGpu(groups, sizeOf(weights, 0));
-  const multiply = ({ assignments }: Blocks, matrices: Tensor) => {
-    const rows = rowsOf(convert(x, type), sizeOf(groups, 1), assignments);
+  const multiply = (blocks: Blocks, matrices: Tensor) => {
+    // Only a gradient needs zeros as padding. With zeros here too, both share one copy of the rows.
+    const rows = usedRowsOf(convert(x, type), sizeOf(groups, 1), blocks);
     const products = einsum(transposed ? 'bri,bio->bro' : 'bri,boi->bro', rows, matrices, precision);
-    return reshape(products, [elementsOf(assignments.shape), sizeOf(products, 2)]);
+    return reshape(products, [elementsOf(blocks.assignments.shape), sizeOf(products, 2)]);
   };
   const products = [multiply(first, weights), multiply(extra, gather(convert(weights, type), [groupOfExtra]))];
   // Restore the token order with a gather and a sum, because a scatter-add is not deterministic on GPUs.
@@ -231,16 +214,20 @@ function linearOnGpu(
 function gradientOnGpu({ x, dy, groups }: GradientInputs, numGroups: number, { precision }: Context): Tensor {
   const k = sizeOf(groups, 1);
   const { first, extra, groupOfExtra } = layOutForGpu(groups, numGroups);
-  const multiply = (blocks: Blocks) =>
-    einsum('bro,bri->boi', usedRowsOf(dy, k, blocks), rowsOf(x, k, blocks.assignments), precision);
+  const rowsIn = (blocks: Blocks, of: Tensor) => usedRowsOf(convert(of, operandType(precision)), k, blocks);
+  const multiply = (blocks: Blocks) => einsum('bro,bri->boi', rowsIn(blocks, dy), rowsIn(blocks, x), precision);
   // Sum the extra blocks of each group with a matmul, so that the order of the additions is fixed.
   const ofExtra = einsum('bg,boi->goi', oneHotMask(groupOfExtra, numGroups), multiply(extra), precision);
   return add(multiply(first), ofExtra);
 }
 
 export const groupedLinears: Lowerings = {
-  GroupedLinear: (inputs: LinearInputs, attrs: GroupedLinearAttrs, context: Context) =>
-    (context.platform === 'cpu' ? linearOnCpu : linearOnGpu)(inputs, attrs, context),
-  GroupedLinearGrad: (inputs: GradientInputs, { numGroups }: { numGroups: number }, context: Context) =>
-    (context.platform === 'cpu' ? gradientOnCpu : gradientOnGpu)(inputs, numGroups, context),
+  GroupedLinear: (inputs: LinearInputs, attrs: GroupedLinearAttrs & TritonAttrs, context: Context) => {
+    if (attrs.usesTriton) return linearInTriton(inputs, attrs, context);
+    return (context.platform === 'cpu' ? linearOnCpu : linearOnGpu)(inputs, attrs, context);
+  },
+  GroupedLinearGrad: (inputs: GradientInputs, attrs: { numGroups: number } & TritonAttrs, context: Context) => {
+    if (attrs.usesTriton) return gradientInTriton(inputs, attrs.numGroups, context);
+    return (context.platform === 'cpu' ? gradientOnCpu : gradientOnGpu)(inputs, attrs.numGroups, context);
+  },
 };

@@ -199,6 +199,15 @@ export function paddingText(padding: Padding): string {
   return `dense<${JSON.stringify(padding)}> : tensor<${padding.length}x2xi64>`;
 }
 
+/** The layout of a custom call's operand or result, given by its axes from the innermost to the outermost. */
+export function layoutText(minorToMajor: readonly number[]): string {
+  return `dense<[${minorToMajor.join()}]> : tensor<${minorToMajor.length}xindex>`;
+}
+
+export function rowMajorLayout({ shape }: { shape: Shape }): string {
+  return layoutText(range(shape.length).reverse());
+}
+
 export function reshape(x: Tensor, shape: Shape): Tensor {
   return x.shape.join() === shape.join() ? x : x.builder.op('reshape', [x], { shape, type: x.type });
 }

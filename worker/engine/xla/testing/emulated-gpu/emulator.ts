@@ -91,6 +91,8 @@ export async function emulatedGpu(directory: string, settings: EmulatorSettings 
     HAYATE_XLA_PLUGIN: library,
     HAYATE_NCCL_LIBRARY: library,
     LD_LIBRARY_PATH: path.dirname(library),
+    // The CPU plugin cannot compile Triton's kernels.
+    HAYATE_EXPERT_KERNELS: 'off',
     XLA_FLAGS: flagsFile,
     PJRT_NPROC: '1',
     TMPDIR: directory,

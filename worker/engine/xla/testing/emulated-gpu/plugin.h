@@ -63,6 +63,8 @@ inline bool IsStreamProbe(const std::string& module) { return module.find(kStrea
 inline PJRT_LoadedExecutable* LoadModule(PJRT_Client* client, const std::string& module) {
   if (module.find("__cudnn$") != std::string::npos)
     throw PJRT_Error{PJRT_Error_Code_UNIMPLEMENTED, "the emulated GPU has no cuDNN"};
+  if (module.find("tt.func") != std::string::npos)
+    throw PJRT_Error{PJRT_Error_Code_UNIMPLEMENTED, "the emulated GPU has no Triton"};
   const char* const identity = "func.func @main(%x: tensor<f32>) -> tensor<f32> { return %x : tensor<f32> }";
   return new PJRT_LoadedExecutable{client, module, Kernel::Of(IsStreamProbe(module) ? identity : module)};
 }
