@@ -48,6 +48,12 @@ describe("README's figures are those of the benchmarks", () => {
     assert.equal(Number(ours['tokens/s']), Math.round((1000 * tokensPerStep) / Number(stepMs)));
   });
 
+  it('for FP8', () => {
+    const stepsMs = tableUnder('LoRA in FP8').map((row) => Number(row['step, ms']));
+    const speedup = Math.min(...stepsMs.slice(0, -1)) / stepsMs.at(-1)!;
+    assertSays(`Hayate is ${speedup.toFixed(2)} times as fast as PEFT in bfloat16`);
+  });
+
   it('for a memory budget', () => {
     const rows = tableUnder('Training within a memory budget');
     const [allocated, reserved, step] = [rows.slice(0, 3), rows.slice(3, 6), rows.slice(6)];

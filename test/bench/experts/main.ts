@@ -1,4 +1,4 @@
-/** `npm run bench -- experts`: a step on one CPU core against transformers, and the work of the experts on an H100. */
+/** `npm run bench -- experts`: a step on one CPU core against transformers, and the work of ordinary ops on an H100. */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -35,6 +35,8 @@ export const features: Readonly<Record<string, Feature>> = {
   'fine-tuning published weights': { ranOnceIn: 'published-weights.txt' },
   DPO: { ranOnceIn: 'published-weights.txt' },
   'mixtures of experts': { one: ['experts'] },
+  'the GPU kernels for experts': { one: ['expert-kernels'] },
+  'packed rows of classifiers': { one: ['packed-rows'] },
   'training and exporting an 8B model with LoRA': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
   'resuming on another number of ranks': { one: ['sharded-llama'] },
@@ -162,6 +164,23 @@ function fineTuningSides(figures: FineTuning[]) {
 const tokensPerSecond = (side: FineTuning | undefined) =>
   side ? formatInteger(Math.round(side.tokensPerStep / side.windowSeconds)) : '';
 
+/** A case of `bench fine-tuning`, with a row for each run. */
+const fineTuningRuns = (item: string): Table => ({
+  items: [item],
+  header: ['side', 'step, ms', 'tokens/s', 'allocated', 'reserved'],
+  rows: (figures: FineTuning[]) =>
+    figures.map((run) => {
+      const microBatches = run.microBatches ?? run.plan?.strategy.microBatches ?? 1;
+      const side = run.attention === undefined ? 'Hayate' : `peer with \`${run.attention}\``;
+      return [
+        microBatches === 1 ? side : `${side}, ${microBatches} micro-batches`,
+        ms(run.windowSeconds),
+        tokensPerSecond(run),
+        ...[run.allocatorPeakBytes, run.allocatorReservedBytes].map(size),
+      ];
+    }),
+});
+
 const tables: Readonly<Record<string, Table>> = {
   time: suite('five-models', ['Hayate', 'eager', '`torch.compile`', 'with CUDA graphs', 'ratio'], (sides) => [
     ...[sides.ours, sides.eager, sides.compiled, sides.graphs].map(time),
@@ -273,6 +292,7 @@ const tables: Readonly<Record<string, Table>> = {
       return [[item, tokensPerSecond(ours), tokensPerSecond(theirs), speedup]];
     },
   },
+  fp8: fineTuningRuns('llama-8b-fp8'),
   classifier: {
     items: ['classifier'],
     header: ['rows per second', 'Hayate', '`Trainer`', 'speedup', 'with `group_by_length`', 'speedup'],
