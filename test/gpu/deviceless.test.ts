@@ -9,14 +9,14 @@ import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { parameterCount, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { attentionFallback } from '../../worker/engine/attention-choice.ts';
-import type { Computation } from '../../worker/engine/computation.ts';
+import type { Computation, TensorType } from '../../worker/engine/computation.ts';
 import { computationOf } from '../../worker/engine/engine.ts';
 import { gpuModels } from '../../worker/engine/gpu-models.ts';
+import { type KernelCall, mapInputs } from '../../worker/engine/kernel-call.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { formatBytes } from '../../worker/format.ts';
-import { inputsOf } from '../../worker/graph/graph.ts';
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { type BuildOptions, fromConfig } from '../../worker/models/hugging-face/build-model.ts';
 import { builtInModelTypes } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -118,11 +118,25 @@ const withExperts = [
   ...'gemma4_text nemotron_h gpt_oss'.split(' '),
 ];
 
-/** Makes a computation of each call of a Triton kernel, because whole models take minutes to compile. */
-function tritonCallsOf({ calls, values }: Computation): Computation[] {
-  return calls
-    .filter(({ attrs }) => attrs['usesTriton'])
-    .map((call) => ({ values, parameters: inputsOf(call), calls: [call], results: call.outputs, updates: [] }));
+/** Joins the distinct calls of Triton kernels into one computation, because whole models take minutes to compile. */
+function tritonCallsOf(segments: readonly Computation[]): Computation {
+  const values: TensorType[] = [];
+  const idOf = (type: TensorType) => values.push(type) - 1;
+  const parameters = new Map<string, number>();
+  const parameterOf = (type: TensorType) => {
+    const key = JSON.stringify(type);
+    return parameters.get(key) ?? parameters.set(key, idOf(type)).get(key)!;
+  };
+  const calls = new Map<string, KernelCall>();
+  for (const segment of segments) {
+    for (const call of segment.calls.filter(({ attrs }) => attrs['usesTriton'])) {
+      const inputs = mapInputs(call, (id: number) => parameterOf(segment.values[id]!));
+      const outputs = [idOf(segment.values[call.outputs[0]!]!)];
+      calls.set(JSON.stringify([call.attrs, inputs]), { ...call, inputs, outputs });
+    }
+  }
+  const results = [...calls.values()].flatMap(({ outputs }) => outputs);
+  return { values, parameters: [...parameters.values()], calls: [...calls.values()], results, updates: [] };
 }
 
 const headSize512 = ['gemma4_text', 'gemma4_unified_text'];
@@ -301,25 +315,26 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         }
   }
 
-  for (const gpu of gpuModels.filter(({ name }) => ['a100', 'l4', 'h100', 'b200'].includes(name)))
-    for (const type of withExperts)
-      it(`compiles the kernels for the experts of ${type} for ${gpu.name} @long`, async () => {
-        const { config, options } = models[type]!;
-        const target = devicelessTarget(settings, gpu, withPlugin);
-        for (const changes of [methods['full training'], methods.LoRA]) {
-          const program = defineTraining({
-            model: (tf) => fromConfig({ model_type: type, ...config }).build(tf, { ...options, ...changes }),
-            loss: 'sparseSoftmaxCrossEntropy',
-            optimizer: () => ({ kind: 'sgd', learningRate: 1e-5 }),
-            data: () => [],
-          });
-          const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true };
-          const { graph } = await planTraining(request, estimatedTarget(settings, true, gpu));
-          const kernels = graph.nodes.map(computationOf).flatMap(tritonCallsOf);
-          assert.ok(kernels.length >= 6, `${kernels.length} kernels`);
-          await target.compiler!.compile(kernels, {});
-        }
-      });
+  for (const type of withExperts)
+    it(`compiles the kernels for the experts of ${type} for an A100, an L4, an H100 and a B200 @long`, async () => {
+      const { config, options } = models[type]!;
+      const segments: Computation[] = [];
+      for (const changes of [methods['full training'], methods.LoRA]) {
+        const program = defineTraining({
+          model: (tf) => fromConfig({ model_type: type, ...config }).build(tf, { ...options, ...changes }),
+          loss: 'sparseSoftmaxCrossEntropy',
+          optimizer: () => ({ kind: 'sgd', learningRate: 1e-5 }),
+          data: () => [],
+        });
+        const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true };
+        const { graph } = await planTraining(request, estimatedTarget(settings, true));
+        segments.push(...graph.nodes.map(computationOf));
+      }
+      const kernels = tritonCallsOf(segments);
+      assert.ok(kernels.calls.length >= 12, `${kernels.calls.length} kernels`);
+      for (const gpu of gpuModels.filter(({ name }) => ['a100', 'l4', 'h100', 'b200'].includes(name)))
+        await devicelessTarget(settings, gpu, withPlugin).compiler!.compile([kernels], {});
+    });
 
   for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200'))
     for (const [sharding, worldSize] of [
