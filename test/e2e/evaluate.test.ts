@@ -27,16 +27,38 @@ describe('hayate evaluate @e2e', function () {
   const assertClose = (actual: number | undefined, expected: number | undefined) =>
     assert.ok(Math.abs(actual! - expected!) < 1e-4, `${actual} instead of ${expected}`);
 
-  it('scores the held-out rows of the training data, and every row of a new file', async () => {
-    const trained = await metricsOf('run', 'labels.yaml', ...set('packing=false'));
-    const rows = readFileSync(path.join(work, 'labels.jsonl'), 'utf8').trim().split('\n');
-    writeFileSync(path.join(work, 'reversed.jsonl'), rows.toReversed().join('\n'));
-    assertClose((await metricsOf('evaluate', 'labels.yaml', '--data', 'reversed.jsonl'))['loss'], trained['loss']);
+  const evaluateLabels = (...args: string[]) => hayate(root, work, 'evaluate', 'labels.yaml', ...args);
+  const resultsIn = (output: string): { row: number; loss: number; trained?: boolean | null }[] =>
+    readFileSync(path.join(work, /^ {2}rows +(\S+)/m.exec(output)![1]!), 'utf8')
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line));
 
-    writeFileSync(path.join(work, 'new.jsonl'), rows.slice(0, 21).join('\n'));
-    const output = await hayate(root, work, 'evaluate', 'labels.yaml', '--data', 'new.jsonl');
-    assert.match(output, /validation data: 21 rows \(classification\): 21 kept/);
-    assert.doesNotMatch(output, /training data|training on|warning/);
+  it('scores every row of a file, and knows those that the job or its earlier stage has trained on', async () => {
+    const rows = readFileSync(path.join(work, 'labels.jsonl'), 'utf8');
+    const heldOut = resultsIn(await hayate(root, work, 'run', 'labels.yaml')).map(({ row }) => row);
+    const second = rows.replaceAll('"text": "', '"text": "sunsunsun');
+    writeFileSync(path.join(work, 'second.jsonl'), second);
+    const stage = [
+      '--set',
+      'metadata.name=second',
+      ...set('model=job:labels', 'data=./second.jsonl', 'validationSplit=0'),
+    ];
+    await hayate(root, work, 'run', 'labels.yaml', ...stage);
+
+    writeFileSync(path.join(work, 'all.jsonl'), `${rows}${second}{"text": "new", "label": "fog"}\n`);
+    const exported = '.hayate/volume/checkpoints/models/default/second';
+    const output = await evaluateLabels('--model', exported, '--data', 'all.jsonl');
+    const newRows = resultsIn(output).filter(({ trained }) => trained === false);
+    assert.deepEqual(
+      newRows.map(({ row }) => row),
+      [...heldOut, 60],
+    );
+    assert.match(output, new RegExp(`warning +the model has trained on ${61 - newRows.length} of the 61 scored rows`));
+    const lossOfNew = newRows.reduce((sum, { loss }) => sum + loss, 0) / newRows.length;
+    assert.ok(output.includes(`source 2 (new rows): loss ${lossOfNew.toPrecision(3)}`), output);
+    assert.match(output, /source 3 \(trained rows\): loss/);
+    assert.doesNotMatch(output, /training data|training on/);
   });
 
   it('reads labels as indices if its training has, although they are also names of classes', async () => {
@@ -91,7 +113,7 @@ describe('hayate evaluate @e2e', function () {
   });
 
   it('warns of an overlap only if the model has trained on the data, with advice that works', async () => {
-    const overlap = /warning +\d+ of the \d+ validation rows or images may have been trained on/;
+    const overlap = /warning +the model has trained on \d+ of the \d+ scored rows/;
     const evaluate = (...args: string[]) =>
       hayate(root, work, 'evaluate', 'labels.yaml', '--model', 'job:other', ...args);
     const rows = readFileSync(path.join(work, 'labels.jsonl'), 'utf8');

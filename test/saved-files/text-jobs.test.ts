@@ -62,15 +62,17 @@ describe('A text job that was saved in its middle', () => {
       writeFileSync(file, JSON.stringify({ ...readJson(file), base_model_name_or_path: path.join(work, 'base') }));
   }
 
-  /** Evaluates a saved adapter on a copy of its training data, which only the adapter's own record can recognize. */
-  function evaluate(saved: string): Promise<string> {
+  function evaluate(saved: string, ...args: string[]): Promise<string> {
     restoreAdapter(saved);
-    cpSync(path.join(work, 'pairs.jsonl'), path.join(work, 'copy.jsonl'));
-    return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', '--data', 'copy.jsonl');
+    return hayate(root, work, 'evaluate', 'dpo.yaml', '--model', 'adapter', ...args);
   }
 
   it('is evaluated on the rows that it has held out, with the reference of its training', async () => {
-    assert.match(await evaluate('evaluated/dpo'), /loss 0\.681, rewardAccuracy 75\.0 %, rewardMargin 0\.0239/);
+    const split = ['--set', 'training.parameters.validationSplit=0.1'];
+    assert.match(
+      await evaluate('evaluated/dpo', ...split),
+      /loss 0\.681, rewardAccuracy 75\.0 %, rewardMargin 0\.0239/,
+    );
   });
 
   it('is evaluated with labels that are indices, if it has trained on such labels', async () => {
@@ -87,8 +89,8 @@ describe('A text job that was saved in its middle', () => {
   });
 
   it('is evaluated on all rows, with warnings, if release 0.8.0 has exported it @slow', async () => {
-    const output = await evaluate('text-jobs/checkpoints/models/default/dpo');
-    assert.match(output, /warning .*all rows are scored, because a model of Hayate 0\.8/);
+    const output = await evaluate('text-jobs/checkpoints/models/default/dpo', '--data', 'pairs.jsonl');
+    assert.match(output, /warning +trained rows cannot be told from new ones/);
     assert.match(output, /warning +the reference is the base model/);
   });
 });

@@ -8,8 +8,8 @@ import { quoted } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { untrainedMarkers, withTrainedMarkers } from '../models/hugging-face/from-pretrained.ts';
 import { defineTraining } from '../program/define.ts';
-import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
-import { checkPrompts, completionParameters, completionsOf, promptRowsOf } from './sample-completions.ts';
+import { checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { checkPrompts, completionParameters, completionsOf } from './sample-completions.ts';
 import { sourceParameters } from './sources.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
@@ -31,20 +31,19 @@ const text = textData<Parameters>({
     const { format, sampleBy, assistantOnlyLoss } = parameters;
     return { tokenizer: await openChatTokenizer(parameters), format, sampleBy, assistantOnlyLoss };
   },
-  settings: async ({ packing }) => ({ packing }),
-  async decide(parameters, opened, kept) {
-    const hasChats = opened.sources.some(({ corpus, isValidation }) => !isValidation && usesChatTemplate(corpus));
-    const find = async () => await untrainedMarkers(await openLanguageModel(parameters), parameters.lora);
-    const trainedTokenIds = kept.trainedTokenIds ?? (hasChats ? await whileWaiting(find()) : []);
-    return { trainedTokenIds, promptRows: promptRowsOf(opened) };
+  async facts(parameters, sources, before) {
+    const hasChats = sources.some(({ corpus, isValidation }) => !isValidation && usesChatTemplate(corpus));
+    // Finding the markers reads weights of the base model.
+    const findsMarkers = hasChats && before?.trainedTokenIds === undefined;
+    const model = await openLanguageModel(parameters);
+    const untrainedTokenIds = findsMarkers ? await whileWaiting(untrainedMarkers(model, parameters.lora)) : [];
+    return { packing: parameters.packing, untrainedTokenIds, completesPrompts: true };
   },
-  async samples(parameters) {
-    return ({ corpus }, options) => {
-      // Only position ids tell a model where a row ends and the padding begins.
-      const needsPositions = dependsOnRowLength(options.tokenizer, options.sequenceLength);
-      if (isPacked(parameters)) return packedSamples(corpus, options);
-      return needsPositions ? packedSamples(corpus, { ...options, maxDocuments: 1 }) : paddedSamples(corpus, options);
-    };
+  async samples(parameters, _, { corpus, options }) {
+    if (isPacked(parameters)) return packedSamples(corpus, options);
+    // Only position ids tell a model where a row ends and the padding begins.
+    const needsPositions = dependsOnRowLength(options.tokenizer, options.sequenceLength);
+    return needsPositions ? packedSamples(corpus, { ...options, maxDocuments: 1 }) : paddedSamples(corpus, options);
   },
 });
 
@@ -52,7 +51,7 @@ const text = textData<Parameters>({
 export default defineTraining({
   parameters: schema.superRefine(checkCombinations).superRefine(checkPrompts),
   async model(tf, parameters) {
-    const { shape } = await text.plan(parameters);
+    const shape = await text.shapeOf(parameters);
     if (isPacked(parameters)) return await build(tf, parameters, { ...shape, packed: true });
     const hasPositions = dependsOnRowLength(await openChatTokenizer(parameters), shape.sequenceLength);
     return await build(tf, parameters, { ...shape, packed: hasPositions, ...(hasPositions && { maxDocuments: 1 }) });
@@ -82,10 +81,10 @@ export default defineTraining({
 });
 
 async function builderOf(parameters: Parameters) {
-  const { trainedTokenIds } = await text.plan(parameters);
+  const { trainedTokenIds } = (await text.planOf(parameters)) ?? {};
   return withTrainedMarkers(await openLanguageModel(parameters), parameters.lora, trainedTokenIds);
 }
 
 async function build(tf: Tf, parameters: Parameters, options: BuildOptions) {
-  return (await builderOf(parameters)).build(tf, { ...options, ...buildOptions(parameters) });
+  return (await builderOf(parameters)).build(tf, { ...options, ...(await text.buildOptionsOf(parameters)) });
 }

@@ -3,7 +3,7 @@ import { cpSync } from 'node:fs';
 import { setEnvironmentData } from 'node:worker_threads';
 import type { Layout } from '../checkpoint/format.ts';
 import { keptPlan } from '../checkpoint/saved-plan.ts';
-import { type DataPlan, dataPlanSchema, describePlan, type PlannedData } from '../data/plan/data-plan.ts';
+import { describePlan, keptDecisions, type PlannedData, savedPlanSchema } from '../data/plan/data-plan.ts';
 import { usualLengths } from '../data/plan/sample-shape.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
@@ -68,7 +68,7 @@ describe('the data plan', () => {
     };
     const { planned, samples } = await read(program.data);
     const validation = await read(program.validation!.data);
-    const dataPlan = dataPlanSchema.parse(JSON.parse(JSON.stringify(planned.plan)));
+    const dataPlan = savedPlanSchema.parse(JSON.parse(JSON.stringify(planned.plan))) as PlannedData['plan'];
     const checkpoint = { identity: { ...settings, aspects: { defaults: '2' }, dataPlan } } as unknown as Saved;
     return { plan: dataPlan, samples: [samples, validation.samples], checkpoint, program, parameters };
   }
@@ -159,14 +159,14 @@ describe('the data plan', () => {
     const both = texts.map((row) => ({ ...row, prompt: 'q', completion: 'b' }));
     assert.deepEqual((await open('causal-lm', both, { saved: first.checkpoint })).samples, first.samples);
     const onlyCompletions = await open('causal-lm', completions, { saved: first.checkpoint });
-    assert.deepEqual(onlyCompletions.plan.layouts![0]!.formats, ['prompt-completion']);
+    assert.deepEqual(onlyCompletions.plan.sources[0]!.layout, { formats: ['prompt-completion'], hasChats: false });
   });
 
   it('refuses data with two meanings only when it is first made', async () => {
     const { checkpoint: saved } = await open('causal-lm', completions);
     const flagged = completions.map((row, at) => ({ ...row, label: at % 2 }));
     await assert.rejects(open('causal-lm', flagged), /may mark the rows to train/);
-    assert.deepEqual((await open('causal-lm', flagged, { saved })).plan.layouts, saved.identity!.dataPlan!.layouts);
+    assert.deepEqual((await open('causal-lm', flagged, { saved })).plan.sources, saved.identity!.dataPlan!.sources);
   });
 
   it('keeps the classes if one has lost its rows, and has a new class so that the job is refused as LabelsChanged', async () => {
@@ -178,9 +178,48 @@ describe('the data plan', () => {
     assert.deepEqual(await outputsWith('abcd'), ['a', 'b', 'c', 'd']);
   });
 
+  it('standardizes another label column anew, and keeps the name of the output', async () => {
+    const rows = times(60, (at) => ({ text: wordOf(at), label: [100.5, 900.5][at % 2], cost: [-50.5, 49.5][at % 2] }));
+    const { checkpoint: saved } = await open('text-classification', rows);
+    const { task } = (await open('text-classification', rows, { saved, labelColumn: 'cost' })).plan;
+    assert.deepEqual([task!.outputs, task!.scale!.deviations], [['label'], [50]]);
+  });
+
+  it('keeps the meaning of labels if their file has lost a class', async () => {
+    const labelled = (labels: number[]) => times(60, (at) => ({ text: wordOf(at), label: labels[at % labels.length] }));
+    const classes = ['a', 'b', 'c'];
+    const { checkpoint: saved, plan } = await open('text-classification', labelled([0, 1, 2, -1]), { classes });
+    assert.deepEqual(plan.sources[0]!.labels, { meaning: 'indices', renamed: [], dropsMinusOne: true });
+    const resumed = await open('text-classification', labelled([0, 1, -1]), { classes, saved });
+    assert.deepEqual(resumed.plan.sources[0]!.labels, plan.sources[0]!.labels);
+  });
+
+  it('is renewed by each parameter that is not known to be harmless', async () => {
+    const harmless = `
+      model revision addedTokens lora quantization attentionDropout routerAuxLossCoef augment maxSkippedSamples
+      validationEverySteps validationEveryEpochs earlyStoppingPatience earlyStoppingThreshold prompts maxNewTokens
+      learningRate lrSchedulerType lrSchedulerKwargs warmupSteps warmupRatio adamBeta1 adamBeta2 adamEpsilon
+      weightDecay maxGradNorm beta centerRewardsCoefficient`;
+    // The first four change the digest of the rows, and so the packing. The last one overrides the task's record.
+    const seenOtherwise = 'textColumn textPairColumn sampleBy assistantOnlyLoss numericLabels';
+    const known = `${harmless} ${seenOtherwise}`.trim().split(/\s+/);
+    const { plan } = await open(
+      'text-classification',
+      times(30, (at) => rowOf['text-classification'](wordOf(at), at)),
+    );
+    const keptAfter = (...changed: string[]) => Object.keys(keptDecisions(plan, new Set(changed))).length;
+    for (const builtin of [...(Object.keys(rowOf) as Builtin[]), 'image-classification' as const]) {
+      const names = Object.keys(((await loadBuiltin(builtin)).parameters as unknown as { shape: object }).shape);
+      assert.deepEqual(
+        names.filter((name) => keptAfter(name) === keptAfter() && !known.includes(name)),
+        [],
+      );
+    }
+  });
+
   it('of rank 0 decides on another rank, and on a thread that reads no data', async () => {
     const { plan, program, parameters } = await open('causal-lm', completions);
-    const decided: DataPlan = { ...plan, sequenceLength: 80 };
+    const decided = { ...plan, sequenceLength: 80 };
     answerOwnQuestions({
       beginDataPlan: async () => JSON.stringify({ decided }),
       dataPlan: async () => JSON.stringify(decided),
@@ -235,6 +274,13 @@ describe('the data plan', () => {
         problem_type: 'multi_label_classification',
       });
       assert.partialDeepStrictEqual(task, { reading: 'set', outputs: classes, spellings: ['café', 'tax'] });
+    });
+
+    it('keeps the classes that the backslashes in a list of Python have given', async () => {
+      const rows = times(30, (at) => ({ text: wordOf(at), label: [String.raw`['a\\b', 'tax']`, "['tax']"][at % 2] }));
+      const classes = [String.raw`a\\b`, 'tax'];
+      const config = { problem_type: 'multi_label_classification' };
+      assert.deepEqual((await resume('text-classification', rows, {}, classes, config)).task!.outputs, classes);
     });
 
     it('keeps both spellings of a class if the saved model has an output for each', async () => {

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { pairedSamples } from '../data/corpus/samples.ts';
 import { ignoreIndex } from '../data/corpus/sequence.ts';
+import { isEvaluation } from '../data/plan/data-plan.ts';
 import { pairOutcome, sumOf } from '../data/results/outcomes.ts';
 import type { ScoredDataset } from '../data/results/row-result.ts';
 import { addSummary } from '../data/scope.ts';
@@ -12,8 +13,7 @@ import { internalsOf, type PretrainedModel } from '../models/hugging-face/from-p
 import { defineTraining } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
 import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
-import { checkPrompts, completionParameters, completionsOf, promptRowsOf } from './sample-completions.ts';
-import { onlyEvaluates } from './shared-plan.ts';
+import { checkPrompts, completionParameters, completionsOf } from './sample-completions.ts';
 import { openChatTokenizer, openLanguageModel, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -33,25 +33,27 @@ const data = textData<Parameters>({
     tokenizer: await openChatTokenizer(parameters),
     format: 'preference',
   }),
-  settings: async () => ({ packing: true }),
-  async decide(parameters, opened) {
-    if (onlyEvaluates()) summarizeReference(await openLanguageModel(parameters));
-    return { promptRows: promptRowsOf(opened) };
+  facts: async () => ({ packing: true, completesPrompts: true }),
+  async samples(parameters, plan, { corpus, options }) {
+    if (isEvaluation(plan)) summarizeReference(await openLanguageModel(parameters));
+    return withWeights(pairedSamples(corpus, options), parameters.beta);
   },
-  samples:
-    async ({ beta }) =>
-    ({ corpus }, options) =>
-      withWeights(pairedSamples(corpus, options), beta),
 });
+
+async function trainsPolicy(parameters: Parameters): Promise<boolean> {
+  const plan = await data.planOf(parameters);
+  return plan === undefined || !isEvaluation(plan);
+}
 
 /** Direct preference optimization (Rafailov et al., 2023) with the sigmoid loss, like TRL's `DPOTrainer`. */
 export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema.superRefine(checkCombinations).superRefine(checkPrompts),
   model: async (tf, parameters) => {
     const model = await openLanguageModel(parameters);
-    const { shape, evaluated } = await data.plan(parameters);
+    const shape = await data.shapeOf(parameters);
     const options = { ...shape, ...(await pairOptions(parameters, shape.sequenceLength)), ...buildOptions(parameters) };
-    const { reference, policy } = (evaluated ? buildForEvaluation : buildForTraining)(tf, model, options);
+    const buildBoth = (await trainsPolicy(parameters)) ? buildForTraining : buildForEvaluation;
+    const { reference, policy } = buildBoth(tf, model, options);
     reference.name = 'reference';
     reference.trainable = false;
     policy.name = 'policy';
@@ -66,7 +68,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const tokens = batchSize * (await data.plan(parameters)).shape.sequenceLength;
+    const tokens = batchSize * (await data.shapeOf(parameters)).sequenceLength;
     return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
   },
   maxSkippedSamples,
@@ -89,7 +91,7 @@ export default defineTraining<Parameters, Targets, Logits>({
 async function buildPolicy(tf: Tf, parameters: Parameters, sequenceLength: number) {
   const model = await openLanguageModel(parameters);
   const options = { sequenceLength, ...buildOptions(parameters) };
-  return model.build(tf, (await data.plan(parameters)).evaluated ? evaluationOptions(model, options) : options);
+  return model.build(tf, (await trainsPolicy(parameters)) ? options : evaluationOptions(model, options));
 }
 
 /** The reference is the model that training starts from. */

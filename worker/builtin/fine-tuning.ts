@@ -1,5 +1,4 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
-import { defaultValidationSplit } from '@hayate/crds/program.ts';
 import { z } from 'zod';
 import type { Split } from '../data/plan/split.ts';
 import { addSummary } from '../data/scope.ts';
@@ -9,8 +8,14 @@ import { probability } from '../models/hugging-face/architectures/architecture.t
 import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
-import { fromPretrained, type PretrainedOptions } from '../models/hugging-face/from-pretrained.ts';
+import {
+  fromPretrained,
+  internalsOf,
+  type PretrainedModel,
+  type PretrainedOptions,
+} from '../models/hugging-face/from-pretrained.ts';
 import type { OptimizerOptions } from '../program/define.ts';
+import { isOwnExport } from '../program/pretrained.ts';
 
 /** The overrides may be a string of JSON, because `kubectl apply` removes the nulls from a mapping. */
 const configOverrides = z.preprocess(
@@ -67,6 +72,14 @@ export async function openModel(parameters: Parameters & TokenizerParameters, ty
   const type = String(pretrained.config['model_type']);
   if (types === undefined || types.includes(type)) return pretrained;
   throw modelError(model, `the program needs a model of type ${types.join(', ')}, not ${type}`);
+}
+
+export type FineTuningParameters = Parameters & TokenizerParameters;
+
+/** What an earlier job has recorded about the model's head. */
+export function historyOfHead(model: PretrainedModel) {
+  const { lineage, scoreScale } = internalsOf(model);
+  return { isOwn: isOwnExport(lineage), scale: scoreScale, numericLabels: lineage.numericLabels };
 }
 
 export const buildOptions = ({
@@ -132,9 +145,6 @@ export function validationSchedule(parameters: Parameters) {
   const interval = everySteps === undefined ? { everyEpochs } : { everySteps };
   return validationSplit !== 0 && { ...interval, ...(patience !== undefined && { patience, minDelta }) };
 }
-
-export const validationSizeOf = ({ validationData, validationSplit = defaultValidationSplit }: Parameters): number =>
-  validationData === undefined ? validationSplit : 0;
 
 const maxNamedClasses = 5;
 

@@ -1,33 +1,32 @@
 import { z } from 'zod';
 import { includesHash } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
-import { type LabelTable, labelSizesOf } from '../data/labels/label-table.ts';
+import { labelSizesOf } from '../data/labels/label-table.ts';
+import type { Task } from '../data/labels/task.ts';
 import { registerInput } from '../data/opened-inputs.ts';
-import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
-import { divide, type Split, splitOf } from '../data/plan/split.ts';
+import type { CommonPlan } from '../data/plan/data-plan.ts';
+import { dividedAmong, type Part } from '../data/plan/parts.ts';
+import { divide, type Split } from '../data/plan/split.ts';
 import { classOutcome } from '../data/results/outcomes.ts';
 import type { ScoredDataset } from '../data/results/row-result.ts';
 import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
-import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { defineTraining } from '../program/define.ts';
 import { numericLabelsSchema } from '../program/pretrained.ts';
+import { type Divided, fineTuningData, type Planned } from './data-driver.ts';
 import {
-  buildOptions,
   checkCombinations,
   classesParameter,
   fineTuningParameters,
+  historyOfHead,
   maxSkippedSamples,
   openModel,
   optimizer,
   validationSchedule,
-  validationSizeOf,
-  warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
-import { isParquet, neededData, openImages, planClasses } from './image-sources.ts';
-import { agreedPlan, onlyEvaluates, planOf, planOfContent, reportedSplit } from './shared-plan.ts';
+import { type ImageSource, neededData, openImages, usedRowsOf } from './image-sources.ts';
 import { locationOf, source } from './sources.ts';
 
 const imageSource = z.union(
@@ -44,30 +43,67 @@ const schema = fineTuningParameters.extend({
   numericLabels: numericLabelsSchema.optional(),
   augment: z.boolean().optional(),
 });
-type GivenParameters = z.output<typeof schema>;
-type Parameters = ReturnType<typeof withLocations>;
+type Parameters = z.output<typeof schema>;
+type ImagePlan = CommonPlan & { task: Task };
 
-/** Replaces each dataset on the Hub by the URL of its files. */
-function withLocations({ data, validationData, ...others }: GivenParameters) {
-  const locate = (given: GivenParameters['data']) => (typeof given === 'string' ? given : locationOf(given));
-  return { ...others, data: locate(data), validationData: validationData && locate(validationData) };
-}
+/** Replaces a dataset on the Hub by the URL of its files. */
+const locate = (given: Parameters['data']) => (typeof given === 'string' ? given : locationOf(given));
+
+const data = fineTuningData<Parameters, ImageSource, ImagePlan>({
+  noun: 'image',
+  async open(parameters, plan) {
+    const { validationData } = parameters;
+    const located = {
+      ...parameters,
+      data: locate(parameters.data),
+      validationData: validationData && locate(validationData),
+    };
+    const areValidation = validationData === undefined ? [false] : [false, true];
+    return await Array.fromAsync(areValidation, (each, at) => openImages(located, each, plan?.sources?.[at]?.layout));
+  },
+  async factsOf(parameters, sources) {
+    const model = await openImageModel(parameters);
+    const names = pretrainedLabels(model.config) ?? [];
+    const head = { outputs: names, names, problemType: undefined, hasBias: true, ...historyOfHead(model) };
+    const { classes, numericLabels } = parameters;
+    const problemType = 'single_label_classification';
+    return {
+      kind: 'images',
+      sources,
+      classifier: { classes, numericLabels, problemType, listFormat: undefined, head },
+    };
+  },
+  divide(planned) {
+    const { plan, sources } = planned;
+    const divided = dividedAmong([...sources.keys()], plan);
+    const tables = () => divided.map((at) => imagesOf(planned, at).table);
+    const key = `division of ${sources[0]!.path}`;
+    return sharedAcrossThreads(key, () => divide(tables(), plan.validationSplit, plan.split, 'image'));
+  },
+  // The labels of an unused source have no mapping, and nothing reads the digests of an evaluation that ignores it.
+  contentDigestOf: (planned, at) =>
+    planned.plan.sources[at]!.use === 'unused' ? '' : imagesOf(planned, at).contentDigest(),
+  rowsOf(planned, at) {
+    const { table, hashOf } = imagesOf(planned, at);
+    return { count: table.splitHashes.length, hashOf };
+  },
+  classSizesOf,
+  samplesOf,
+});
 
 /** Fine-tunes ViT or ResNet on a folder with one subdirectory per class, or on Parquet files. */
 export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
-  model: async (tf, given) => {
-    const parameters = withLocations(given);
-    const { task } = await planOf(given, (kept) => decide(parameters, kept));
-    const labels = task?.outputs ?? parameters.classes ?? ['LABEL_0', 'LABEL_1'];
-    return (await openImageModel(parameters)).build(tf, { labels, ...buildOptions(parameters) });
+  model: async (tf, parameters) => {
+    const labels = (await data.planOf(parameters))?.task.outputs ?? parameters.classes ?? ['LABEL_0', 'LABEL_1'];
+    return (await openImageModel(parameters)).build(tf, { labels, ...(await data.buildOptionsOf(parameters)) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
-  data: ({ parameters }) => dataset('training', parameters),
+  data: data.training,
   maxSkippedSamples,
   validation: {
-    data: ({ parameters }) => dataset('validation', parameters),
+    data: data.validation,
     metrics: ['accuracy', 'confusionMatrix'],
     onStart: true,
     schedule: validationSchedule,
@@ -82,84 +118,53 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
-async function decide(parameters: Parameters, { task, split = 'byClass' }: DataPlan) {
-  const model = await openImageModel(parameters);
-  const known = pretrainedLabels(model.config) ?? [];
-  const { numericLabels } = internalsOf(model).lineage;
-  const head = { outputs: known, names: known, problemType: undefined, hasBias: true, numericLabels };
-  const classes = await planClasses(parameters, head, task, onlyEvaluates());
-  const content = planOfContent(parameters, model, [(await openImages(parameters, classes, false)).contentDigest()]);
-  return {
-    ...content,
-    task: { problemType: 'single_label_classification', reading: 'class', ...classes },
-    split,
-  } satisfies DataPlan;
+type PlannedImages = Planned<Parameters, ImageSource, ImagePlan>;
+
+const imagesOf = ({ sources, plan }: PlannedImages, at: number) =>
+  sources[at]!.classify(plan.task, plan.sources[at]!.labels);
+
+function classSizesOf(planned: PlannedImages, { at, includes }: Part<ImageSource>): number[] {
+  const { table } = imagesOf(planned, at);
+  return [...labelSizesOf(table, (row) => !Number.isNaN(table.splitHashes[row]) && includes(row))];
 }
 
-async function dataset(wanted: Split, given: GivenParameters): Promise<ScoredDataset & { planned: PlannedData }> {
-  const parameters = withLocations(given);
-  const plan = await agreedPlan(given, (kept) => decide(parameters, kept));
-  const { evaluated } = plan;
-  const split = evaluated ? 'validation' : wanted;
+async function samplesOf(
+  divided: Divided<Parameters, ImageSource, ImagePlan>,
+  split: Split,
+  part: Part<ImageSource>,
+  doubts: readonly string[],
+): Promise<ScoredDataset> {
+  const { parameters, plan, sources, division } = divided;
   const classes = plan.task.outputs;
-  const data = await openImages(parameters, plan.task, false);
-  const division = sharedAcrossThreads(`division of ${parameters.data}`, () =>
-    divide([data.table], evaluated?.size ?? validationSizeOf(parameters), plan.split, 'image'),
-  );
-  const planned = { plan, split: reportedSplit(division, 'image', plan) };
-  const isSeparate = split === 'validation' && parameters.validationData !== undefined;
-  const { table, origin, notes, doubts, open } = isSeparate ? await openImages(parameters, plan.task, true) : data;
-  // If nothing is held out, the division assigns every image to training.
-  const isWhole = isSeparate || evaluated?.uses[0] === 'all';
-  const includesOf =
-    ({ splitHashes }: LabelTable, wanted: Split) =>
-    (row: number) =>
-      !Number.isNaN(splitHashes[row]) && splitOf(division, splitHashes[row]!) === wanted;
-  const includes = includesOf(table, isWhole ? 'training' : split);
-  const rows = Uint32Array.from(table.labelIds.keys().filter(includes));
+  const { table, origin, notes, open } = imagesOf(divided, part.at);
+  const rows = usedRowsOf(table).filter(part.includes);
   const augment = parameters.augment === true && split === 'training';
   const { getItem, locate, digest, checkDepth } = open((await openImageModel(parameters)).imageTransforms({ augment }));
   if (digest !== undefined) registerInput('rows', () => digest(rows));
 
-  const sizes = [...labelSizesOf(table, includes)];
-  const isHeldOut = split === 'validation' && !isSeparate && !evaluated;
+  const isHeldOut = split === 'validation' && plan.sources[part.at]!.use === 'train';
   // The hash of an image in Parquet covers its bytes, but that of a file covers only its name.
-  const mayHaveCopies =
-    isSeparate &&
-    evaluated?.uses[0] !== 'unused' &&
-    isParquet(parameters.data) &&
-    isParquet(parameters.validationData!);
-  const copies = mayHaveCopies
-    ? rows.filter((row) => includesHash(division.sorted, table.splitHashes[row]!)).length
-    : 0;
+  const mayHaveCopies = part.source.isValidation && sources.every(({ folder }) => folder === undefined);
+  const isCopy = (row: number) => includesHash(division.sorted, table.splitHashes[row]!);
+  const copies = mayHaveCopies ? rows.filter(isCopy).length : 0;
   const deepGray = !isHeldOut && (await sharedAcrossThreads(`depth of the ${split} images`, () => checkDepth(rows)));
   const warnings = [
-    ...(isHeldOut ? [] : doubts),
+    ...doubts,
     copies > 0 && `${formatCount(copies, 'image')} also in the training data, so the metrics may look too good`,
     deepGray,
   ].filter(Boolean);
-  const parts = [
+  const facts = [
     `${formatCount(rows.length, 'image')} from ${origin}`,
-    describeClasses(classes, sizes),
+    describeClasses(classes, classSizesOf(divided, part)),
     ...(isHeldOut ? [] : notes),
   ];
   addSummary(
-    `${split} data: ${parts.join('; ')}`,
-    warnings.length > 0 ? `${split} data: ${warnings.join('; ')}` : undefined,
+    `${part.name}: ${facts.join('; ')}`,
+    warnings.length > 0 ? `${part.name}: ${warnings.join('; ')}` : undefined,
   );
-  if (split === 'validation' && !evaluated) {
-    const trained = [...labelSizesOf(data.table, includesOf(data.table, 'training'))];
-    warnOfUnvalidatedClasses(parameters, 'image', classes, { training: [trained], validation: [sizes] });
-  }
   const rowsOf: ScoredDataset['rowsOf'] = ({ index, outputs: [logits] }) => {
     const row = rows[index]!;
-    return [{ index, place: locate(row), outcome: classOutcome(classes, table.labelIds[row]!, logits!) }];
+    return [{ index: row, place: locate(row), outcome: classOutcome(classes, table.labelIds[row]!, logits!) }];
   };
-  return {
-    numSamples: rows.length,
-    getItem: (index, random) => getItem(rows[index]!, random),
-    rowsOf,
-    classes,
-    planned,
-  };
+  return { numSamples: rows.length, getItem: (index, random) => getItem(rows[index]!, random), rowsOf };
 }

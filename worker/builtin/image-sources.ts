@@ -1,9 +1,9 @@
 import { existsSync, statSync } from 'node:fs';
-import { dirname, isAbsolute, join, relative } from 'node:path';
+import { dirname, isAbsolute, join, relative, resolve } from 'node:path';
 import { splitHashOf } from '../data/content-split.ts';
 import { type FileRole, isRemote, listOfFiles, openFiles } from '../data/files/files.ts';
-import { namesHeldOutSplit, refuseSplitsAsClasses } from '../data/files/named-splits.ts';
 import {
+  classDirectories,
   deepGrayWarning,
   deepGrayWarningOfFolder,
   describeImages,
@@ -12,22 +12,30 @@ import {
   loadImage,
 } from '../data/image/folder.ts';
 import { hasOnlyParquet, subdirectories } from '../data/image/listing.ts';
-import { findImageColumns, locateImage, placeOf, readImage, unpackImages } from '../data/image/parquet.ts';
+import {
+  findImageColumns,
+  type ImageTable,
+  locateImage,
+  placeOf,
+  readImage,
+  unpackImages,
+} from '../data/image/parquet.ts';
 import { applyTransforms } from '../data/image/pipeline.ts';
-import { mapLabels } from '../data/labels/class-labels.ts';
-import { classesLine, classNamed, distinctNames, refuseAlikeClasses } from '../data/labels/class-names.ts';
-import { fitsHead } from '../data/labels/label-readings.ts';
-import { emptyTable, type LabelTable, labelSizesOf, labelsOf, unlistedLabelsOf } from '../data/labels/label-table.ts';
-import { evaluatedClasses, namesAll, planTask, type SavedTask, type TaskRequest } from '../data/labels/task.ts';
+import { classNamed } from '../data/labels/class-names.ts';
+import type { LabelMapping } from '../data/labels/label-lookup.ts';
+import { emptyTable, type LabelTable, labelSizesOf } from '../data/labels/label-table.ts';
+import { targetsOf } from '../data/labels/label-targets.ts';
+import type { Task } from '../data/labels/task.ts';
 import { checksumOf, digestOf, nameOf } from '../data/opened-inputs.ts';
-import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
+import type { SourcePlan } from '../data/plan/data-plan.ts';
+import { contentDigestOf } from '../data/plan/trained-data.ts';
 import type { Place } from '../data/results/row-result.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { formatCount, formatInteger } from '../format.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import type { Transform } from '../program/pixels.ts';
-import type { NumericLabels } from '../program/pretrained.ts';
+import type { OpenedSource } from './data-driver.ts';
 
 /* The two kinds of source that `image-classification` reads: folders of classes, and Parquet files. */
 
@@ -35,9 +43,13 @@ export interface ImageParameters {
   data: string;
   validationData?: string | undefined;
   classes?: string[] | undefined;
-  numericLabels?: NumericLabels | undefined;
   imageColumn?: string | undefined;
   labelColumn?: string | undefined;
+}
+
+export interface ImageSource extends OpenedSource {
+  /** Gives each image its class, as the plan says. */
+  classify: (task: Task, mapping: LabelMapping | undefined) => Images;
 }
 
 export interface Images {
@@ -46,9 +58,9 @@ export interface Images {
   /** Continues "3 images from" in the summary. */
   origin: string;
   notes: string[];
-  doubts: string[];
-  /** Tells these images from any others, for an evaluation of the model. */
   contentDigest: () => string;
+  /** Identifies an image among those of all sources. */
+  hashOf: (row: number) => number;
   open: (transforms: readonly Transform[]) => {
     getItem: IndexedDataset['getItem'];
     locate: (row: number) => Place;
@@ -61,7 +73,7 @@ export interface Images {
 export const neededData = 'Parquet files or a folder with one subdirectory per class';
 
 /** Whether a location stands for Parquet files, and not for a folder with one subdirectory per class. */
-export function isParquet(location: string): boolean {
+function isParquet(location: string): boolean {
   if (isRemote(location)) return true;
   const stats = statSync(location, { throwIfNoEntry: false });
   if (!stats?.isDirectory()) return /\.parquet$/i.test(location) || (stats === undefined && /[*?[{]/.test(location));
@@ -73,105 +85,88 @@ export function isParquet(location: string): boolean {
   }
 }
 
-type ImageTask = Pick<SavedTask, 'outputs' | 'numericLabels'>;
-
-/**
- * Returns the classes in the order of the model's outputs. If the base model's head names every class, that head is
- * kept.
- */
-export async function planClasses(
+/** @param isValidation whether to open `validationData` instead of `data` */
+export async function openImages(
   parameters: ImageParameters,
-  head: TaskRequest['head'],
-  saved: SavedTask | undefined,
-  onlyEvaluates: boolean,
-): Promise<ImageTask> {
-  const { data, validationData, classes, numericLabels } = parameters;
-  if (!isParquet(data)) return { outputs: classes ?? classesOfFolder(parameters, head, saved, onlyEvaluates) };
-  const { table, labelColumn } = await openParquet(parameters, false);
-  const hasValidationFiles = validationData !== undefined && isParquet(validationData);
-  const validation = hasValidationFiles ? [(await openParquet(parameters, true)).table] : [];
-  const request: TaskRequest = {
-    classes,
-    numericLabels,
-    problemType: 'single_label_classification',
-    listFormat: undefined,
-    twins: undefined,
-    labels: labelsOf([table], []),
-    unlistedLabels: unlistedLabelsOf([table]),
-    unlistedValidationLabels: unlistedLabelsOf(validation),
-    where: `column ${labelColumn}`,
-    labelColumn,
-    head,
-    isCut: false,
-    onlyEvaluates,
+  isValidation: boolean,
+  layout: SourcePlan['layout'] | undefined,
+): Promise<ImageSource> {
+  const path = isValidation ? parameters.validationData! : parameters.data;
+  const common = { path, isValidation, suffix: '', weight: undefined, origin: undefined, isCut: false };
+  if (!isParquet(path)) return { ...common, ...openFolder(parameters, path, isValidation) };
+  const { table, imageColumn, labelColumn } = await openParquet({ ...parameters, ...layout }, isValidation);
+  for (const row of table.skipped) dataScope().skip(row);
+  const origin = `column ${imageColumn} of ${nameOf(path)}`;
+  return {
+    ...common,
+    layout: { images: 'parquet', imageColumn, labelColumn },
+    labels: { column: labelColumn, table },
+    classify(task, mapping) {
+      const key = JSON.stringify(['classes of images', path, isValidation]);
+      const classified = sharedAcrossThreads(key, () => withClasses(table, task, mapping));
+      return parquetImages(table, classified, origin);
+    },
   };
-  return planTask(request, saved);
 }
 
-function classesOfFolder(
+/** The files from which the `imagefolder` loader of `datasets` takes the labels, instead of from the subdirectories. */
+const labelFiles = ['metadata.csv', 'metadata.jsonl', 'metadata.parquet'];
+
+function openFolder(
   parameters: ImageParameters,
-  head: TaskRequest['head'],
-  saved: SavedTask | undefined,
-  onlyEvaluates: boolean,
-): string[] {
-  const { data } = parameters;
-  const { names: known } = head;
-  requireFolder(data);
-  const found = distinctNames(subdirectories(data)).filter((name) => name !== heldOutFolderOf(parameters));
-  if (onlyEvaluates && known.length > 0) return evaluatedClasses(known, { found, declared: [] }, data);
-  if (saved !== undefined && namesAll(saved.outputs, found)) return saved.outputs;
-  checkClassFolders(data, found);
-  refuseAlikeClasses(found, data, [known]);
-  return fitsHead(head, found, false) ? known : found;
-}
-
-/** @param isSeparate whether to open `validationData` instead of `data` */
-export async function openImages(parameters: ImageParameters, task: ImageTask, isSeparate: boolean): Promise<Images> {
-  const location = isSeparate ? parameters.validationData! : parameters.data;
-  return isParquet(location)
-    ? await parquetImages(parameters, task, isSeparate)
-    : folderImages(parameters, task.outputs, isSeparate);
-}
-
-function folderImages(parameters: ImageParameters, classes: string[], isSeparate: boolean): Images {
-  const folder = isSeparate ? parameters.validationData! : parameters.data;
-  const heldOut = isSeparate ? undefined : heldOutFolderOf(parameters);
-  requireFolder(folder);
-  const listed = sharedAcrossThreads(JSON.stringify(['images', folder, isSeparate, classes]), () => {
-    const images = imageFolder(folder, { classes });
-    const table = tableOfFolder(images, heldOut);
-    if (!isSeparate) checkTrainedPaths(folder, images, table);
-    const { count, examples } = images.ignored;
-    const unread = subdirectories(folder).filter((name) => name !== heldOut && !classNamed(name, classes));
-    if (parameters.classes === undefined) {
-      const refuse = (problem: string) => new ProgramError('badData', `${folder} ${problem} or set classes`);
-      if (isSeparate && unread.length > 0)
-        throw refuse(`has classes that the training data lacks: ${unread.join(', ')}; remove them`);
-      const sizes = labelSizesOf(table, () => true);
-      const empty = classes.filter((name, at) => !isSeparate && sizes[at] === 0 && existsSync(join(folder, name)));
-      if (empty.length > 0) throw refuse(`has no images in ${empty.join(', ')}; remove these directories`);
-    }
-    const doubt = `the subdirectories ${textOf(unread)} are not read; list them in classes, or remove them`;
-    const notes = count > 0 ? [`ignored: ${formatInteger(count)}, such as ${listOfFiles(examples)}`] : [];
-    return { table, origin: nameOf(folder), notes, doubts: unread.length > 0 ? [doubt] : [] };
-  });
-  const open: Images['open'] = (transforms) => {
-    const images = imageFolder(folder, { transforms, classes });
-    // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
-    const digest = (rows: Uint32Array) => describeImages(folder, images, rows);
-    const checkDepth = (rows: Uint32Array) => deepGrayWarningOfFolder(folder, images, rows);
-    return {
-      getItem: images.getItem,
-      locate: (row) => ({ file: join(folder, images.pathOf(row)) }),
-      digest: parameters.validationData === undefined ? digest : undefined,
-      checkDepth,
+  path: string,
+  isValidation: boolean,
+): Pick<ImageSource, 'layout' | 'folder' | 'classify'> {
+  requireFolder(path);
+  const heldOut = isValidation ? undefined : heldOutFolderOf(parameters);
+  const id = resolve(path);
+  // The order of the images follows that of the classes, so they are listed only once these are decided.
+  const list = (classes: readonly string[]) =>
+    sharedAcrossThreads(JSON.stringify(['images', path, isValidation, classes]), () =>
+      listFolder(path, classes, heldOut),
+    );
+  const folder = {
+    path,
+    id,
+    names: classDirectories(path).filter((name) => name !== heldOut),
+    labelFile: labelFiles.find((name) => existsSync(join(path, name))),
+    subdirectoriesOf: (name: string) => subdirectories(join(path, name)),
+    contentsOf: list,
+  };
+  const classify = ({ outputs: classes }: Task): Images => {
+    const { table, notes } = list(classes);
+    const open: Images['open'] = (transforms) => {
+      const images = imageFolder(path, { transforms, classes });
+      // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
+      const digest = (rows: Uint32Array) => describeImages(path, images, rows);
+      return {
+        getItem: images.getItem,
+        locate: (row) => ({ file: join(path, images.pathOf(row)) }),
+        digest: parameters.validationData === undefined ? digest : undefined,
+        checkDepth: (rows) => deepGrayWarningOfFolder(path, images, rows),
+      };
     };
+    // The split hashes cover only the names, which another folder may have too.
+    const contentDigest = () => digestOf(describeImages(path, imageFolder(path, { classes }), usedRowsOf(table)));
+    const folderHash = splitHashOf(id);
+    const hashOf = (row: number) => (folderHash + table.splitHashes[row]!) % 1;
+    return { table, origin: nameOf(path), notes, contentDigest, hashOf, open };
   };
-  // The split hashes cover only the names, which a folder of test images may have too.
-  const rows = () =>
-    Uint32Array.from(listed.table.splitHashes.keys().filter((row) => !Number.isNaN(listed.table.splitHashes[row])));
-  const contentDigest = () => digestOf(describeImages(folder, imageFolder(folder, { classes }), rows()));
-  return { ...listed, contentDigest, open };
+  return { layout: { images: 'folder' }, folder, classify };
+}
+
+export const usedRowsOf = ({ splitHashes }: LabelTable): Uint32Array =>
+  Uint32Array.from(splitHashes.keys().filter((row) => !Number.isNaN(splitHashes[row])));
+
+function listFolder(path: string, classes: readonly string[], heldOut: string | undefined) {
+  const images = imageFolder(path, { classes });
+  const table = tableOfFolder(images, heldOut);
+  const directories = new Set(Array.from(usedRowsOf(table), (row) => dirname(images.pathOf(row))));
+  const sizes = labelSizesOf(table, () => true);
+  const emptyClasses = classes.filter((name, at) => sizes[at] === 0 && existsSync(join(path, name)));
+  const { count, examples } = images.ignored;
+  const notes = count > 0 ? [`ignored: ${formatInteger(count)}, such as ${listOfFiles(examples)}`] : [];
+  return { table, notes, directories: [...directories], emptyClasses };
 }
 
 /** Hashes each image's path below its class directory, so that an image keeps its split if its class is corrected. */
@@ -187,18 +182,6 @@ function tableOfFolder({ numSamples, pathOf, classes }: ImageFolder, heldOut: st
     table.splitHashes[row] = isHeldOut ? Number.NaN : splitHashOf(path.slice(directory.length + 1));
   }
   return table;
-}
-
-/** Throws ProgramError if some of a class's images are in a folder such as `cat/test`. */
-function checkTrainedPaths(folder: string, { pathOf }: ImageFolder, { splitHashes }: LabelTable): void {
-  const trained = splitHashes.keys().filter((row) => !Number.isNaN(splitHashes[row]));
-  const directories = new Set(trained.map((row) => dirname(pathOf(row))));
-  const heldOut = [...directories].filter((directory) => directory.split('/').slice(1).some(namesHeldOutSplit));
-  if (heldOut.length === 0 || heldOut.length === directories.size) return;
-  const problem = `${join(folder, heldOut[0]!)} is named like evaluation data, but would be trained`;
-  const advice =
-    'move such images to a folder of classes for validationData, or to train on them, rename their folders';
-  throw new ProgramError('badData', `${problem}; ${advice}`);
 }
 
 /** Throws ProgramError if `path` is a file, or does not exist. */
@@ -224,82 +207,34 @@ function heldOutFolderOf({ data, validationData = data }: ImageParameters): stri
   return path === '' || path.split('/')[0] === '..' ? undefined : path;
 }
 
-/** The files from which the `imagefolder` loader of `datasets` takes the labels, instead of from the subdirectories. */
-const labelFiles = ['metadata.csv', 'metadata.jsonl', 'metadata.parquet'];
-
-/** Throws ProgramError if the subdirectories of `folder` are probably not its classes. */
-function checkClassFolders(folder: string, found: readonly string[]): void {
-  refuseSplitsAsClasses(folder, found);
-  // A class may well be named `valid`, but then it does not have the other classes as subdirectories.
-  const hasClasses = (name: string) => subdirectories(join(folder, name)).some((each) => found.includes(each));
-  const heldOut = found.find((name) => namesHeldOutSplit(name) && hasClasses(name));
-  if (heldOut !== undefined) {
-    const problem = `${join(folder, heldOut)} is named like evaluation data, but would be trained as a class`;
-    throw new ProgramError(
-      'badData',
-      `${problem}; set validationData: ${join(folder, heldOut)}, or list the classes in classes`,
-    );
-  }
-  // Competitions put their unlabelled images directly into `test`. Beside one other class, such as `control`, it
-  // is a class.
-  const unlabelled = found.find((name) => namesHeldOutSplit(name) && /test/i.test(name));
-  if (unlabelled !== undefined && found.length > 2) {
-    const problem = `${join(folder, unlabelled)} is named like evaluation data, but would be trained as a class`;
-    const others = found.filter((name) => name !== unlabelled);
-    const advice = `to leave it out, set ${classesLine(others)}; to train it, set ${classesLine(found)}`;
-    throw new ProgramError('badData', `${problem}; ${advice}`);
-  }
-  const labelFile = labelFiles.find((name) => existsSync(join(folder, name)));
-  if (labelFile !== undefined) {
-    const problem = `${folder} has a ${labelFile}, but Hayate takes an image's class only from its subdirectory`;
-    throw new ProgramError('badData', `${problem}; give each class a subdirectory, and list these in classes`);
-  }
-  if (found.length >= 2) return;
-  const problem = `${folder} needs one subdirectory per class, and has ${found.length === 0 ? 'none' : `only ${found[0]}`}`;
-  throw new ProgramError('badData', `${problem}; set data to the folder that has the subdirectories of the classes`);
-}
-
 async function openParquet(
   { data, validationData = data, imageColumn, labelColumn }: ImageParameters,
-  isSeparate: boolean,
+  isValidation: boolean,
 ) {
-  const location = isSeparate ? validationData : data;
-  return await sharedAcrossThreads(JSON.stringify(['Parquet images', location, isSeparate]), async () => {
+  const location = isValidation ? validationData : data;
+  return await sharedAcrossThreads(JSON.stringify(['Parquet images', location, isValidation]), async () => {
     const open = (files: string, role: FileRole) => openFiles(files, /\.parquet$/i, {}, role);
     const hasValidationFiles = validationData !== data && isParquet(validationData);
     const heldOut = hasValidationFiles ? await open(validationData, { isValidation: true }) : [];
     const files =
-      isSeparate && hasValidationFiles ? heldOut : await open(data, { heldOut: heldOut.map(({ name }) => name) });
+      isValidation && hasValidationFiles ? heldOut : await open(data, { heldOut: heldOut.map(({ name }) => name) });
     const columns = await findImageColumns(files, { imageColumn, labelColumn });
-    return { ...columns, location, table: await unpackImages(files, columns) };
+    return { ...columns, table: await unpackImages(files, columns) };
   });
 }
 
-async function parquetImages(parameters: ImageParameters, task: ImageTask, isSeparate: boolean): Promise<Images> {
-  const { outputs: classes, numericLabels } = task;
-  const { table: stored, location, imageColumn, labelColumn } = await openParquet(parameters, isSeparate);
-  for (const row of stored.skipped) dataScope().skip(row);
-  // If training has a folder, its labels are names, and a validation file must have names too.
-  const trained = isParquet(parameters.data) ? (await openParquet(parameters, false)).table : emptyTable(0, classes);
-  const { classOf, doubts } = mapLabels({
-    classes,
-    areClassesGiven: parameters.classes !== undefined,
-    source: stored,
-    written: labelsOf([trained], isSeparate ? [stored] : []),
-    name: isSeparate ? 'validation data' : 'training data',
-    labelColumn,
-    isCut: false,
-    numericLabels,
-    isReadingGiven: parameters.numericLabels !== undefined,
-  });
-  const table = emptyTable(stored.labelIds.length, classes);
-  for (const [row, id] of stored.labelIds.entries()) {
-    table.labelIds[row] = Math.max(0, classOf[id]!);
-    table.splitHashes[row] = classOf[id]! < 0 ? Number.NaN : stored.splitHashes[row]!;
+function withClasses(stored: ImageTable, task: Task, mapping: LabelMapping | undefined): LabelTable {
+  const targets = targetsOf(task, stored.labels, mapping);
+  const table = emptyTable(stored.labelIds.length, task.outputs);
+  for (const [row, label] of stored.labelIds.entries()) {
+    const isUnlabelled = targets.isUnlabelled(label);
+    table.labelIds[row] = isUnlabelled ? 0 : targets.of(label, Number.NaN)[0]!;
+    table.splitHashes[row] = isUnlabelled ? Number.NaN : stored.splitHashes[row]!;
   }
-  const dropped = table.splitHashes.filter(Number.isNaN).length;
-  if (dropped === table.splitHashes.length)
-    throw new ProgramError('badData', `no image of ${location} has a label; use a split that has labels`);
+  return table;
+}
+
+function parquetImages(stored: ImageTable, table: LabelTable, origin: string): Images {
   const open: Images['open'] = (transforms) => ({
     async getItem(row, random) {
       const decode = () => applyTransforms(readImage(stored, row), transforms, random);
@@ -316,13 +251,8 @@ async function parquetImages(parameters: ImageParameters, task: ImageTask, isSep
         read: () => readImage(stored, rows[at]!),
       })),
   });
+  const dropped = table.splitHashes.filter(Number.isNaN).length;
   const notes = dropped > 0 ? [`${formatCount(dropped, 'row')} with the label -1 dropped`] : [];
-  return {
-    table,
-    origin: `column ${imageColumn} of ${nameOf(location)}`,
-    notes,
-    doubts,
-    contentDigest: () => contentDigestOf(table.splitHashes),
-    open,
-  };
+  const contentDigest = () => contentDigestOf(table.splitHashes);
+  return { table, origin, notes, contentDigest, hashOf: (row) => table.splitHashes[row]!, open };
 }

@@ -273,17 +273,39 @@ describe('the labels of text-classification', () => {
     assert.deepEqual(await targetsOf([1, 2, 4], validated), [0, 4]);
   });
 
-  it('are refused if a point may separate thousands, because another file of the job has decimal commas', async () => {
-    const table = (name: string, score: string) =>
-      server.write(`${name}.csv`, `text;label\n${times(30, (at) => `${wordOf(at)};${score}\n`).join('')}`);
-    const [commas, points] = [table('prices-a', '9,5'), table('prices-b', '1.200')];
-    for (const job of [
-      { data: server.path('prices-*.csv') },
-      { data: [commas, points] },
-      { data: commas, validationData: points, validationSplit: undefined },
-    ])
-      await assert.rejects(taskOf([0], job), /has 9,5, and column label of .* has 1.200, whose point may separate/);
-    assert.equal((await taskOf([0], { data: [commas, table('corrected', '1,2')] })).reading, 'score');
+  it('are refused in a file with semicolons if a point may separate thousands, unless their column shows otherwise', async () => {
+    const table = (...scores: string[]) =>
+      server.write(
+        `${randomUUID()}.csv`,
+        `text;label\n${times(30, (at) => `${wordOf(at)};${scores[at % scores.length]}\n`).join('')}`,
+      );
+    const regression = (data: unknown) => ({ data, problemType: 'regression' });
+    for (const data of [table('80', '1.250'), table('9,5', '1.250'), [table('2.5'), table('1.250')]])
+      await assert.rejects(taskOf([0], regression(data)), /has 1.250, whose point may .*a comma for decimals$/);
+    assert.deepEqual(await targetsOf([0], regression(table('2.5', '1.250'))), [1.25, 2.5]);
+    assert.deepEqual(await targetsOf([0], regression(table('0.125', '1.250'))), [0.125, 1.25]);
+    assert.deepEqual(await targetsOf([0], regression(table('800', '1,250'))), [1.25, 800]);
+  });
+
+  it('are read as Python has written them in a list', async () => {
+    const written = [String.raw`['men\'s 27" bike', 'a\\b']`, String.raw`["it's", 'no\xa0break', 'C:\dir']`];
+    const names = ['C:\\dir', 'a\\b', "it's", `men's 27" bike`, 'no\u00a0break'];
+    assert.deepEqual((await taskOf(written, {})).outputs, names);
+  });
+
+  it("keep a regression's head of an earlier job if it reaches their median", async () => {
+    const plain = { ...headOf(['price'], 'regression').head, _hayate: { lowestTrainedHash: 0.1 } };
+    const scale = { means: [0], deviations: [300] };
+    const scaled = { ...plain, _hayate_score_scale: scale };
+    const scalingOf = async (labels: number[], head: object) => {
+      const task = await taskOf(labels, { head });
+      return task.hasNewHead ? 'new' : task.scale;
+    };
+    assert.equal(await scalingOf([1, 2, 3, 45], plain), undefined);
+    assert.equal(await scalingOf([1, 200, 300, 450], plain), 'new');
+    assert.deepEqual(await scalingOf([100, 500, 900, 9e6], scaled), scale);
+    assert.equal(await scalingOf([100_000, 900_000], scaled), 'new');
+    assert.equal(await scalingOf([1, 5], scaled), 'new');
   });
 
   it('are refused if a source has only the score -1', async () => {

@@ -5,7 +5,7 @@ import { modelError } from '../models/hugging-face/config.ts';
 import { isTextClassifier, labelsOfConfig } from '../models/hugging-face/select-head.ts';
 import { defineTraining, type SumAndCount } from '../program/define.ts';
 import { turnOffDropout } from './dropout.ts';
-import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
 import { openScorer, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -24,11 +24,9 @@ const data = textData<Parameters>({
     format: 'preference',
     scoresPairs: true,
   }),
-  settings: async ({ packing }) => ({ packing }),
-  samples:
-    async ({ centerRewardsCoefficient }, { maxDocuments }) =>
-    ({ corpus }, options) =>
-      rankedSamples(corpus, options, maxDocuments ?? 1, centerRewardsCoefficient),
+  facts: async ({ packing }) => ({ packing }),
+  samples: async ({ centerRewardsCoefficient }, { maxDocuments }, { corpus, options }) =>
+    rankedSamples(corpus, options, maxDocuments ?? 1, centerRewardsCoefficient),
 });
 
 /** Trains a decoder to score the chosen answer of a pair above the rejected one, like TRL's `RewardTrainer`. */
@@ -36,9 +34,11 @@ export default defineTraining<Parameters, Targets>({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, config } = await openDecoder(parameters);
-    const { shape, layouts = [] } = await data.plan(parameters);
-    const { sequenceLength, maxDocuments: pairs = 1 } = shape;
-    const kinds = layouts.slice(0, parameters.data.length).map(({ hasChats }) => (hasChats ? 'chat' : 'completion'));
+    const { sequenceLength, maxDocuments: pairs = 1 } = await data.shapeOf(parameters);
+    const { sources = [] } = (await data.planOf(parameters)) ?? {};
+    const kinds = sources
+      .slice(0, parameters.data.length)
+      .map(({ layout }) => ('hasChats' in layout && layout.hasChats ? 'chat' : 'completion'));
     const isRewardModel = isTextClassifier(config) && labelsOfConfig(config).length === 1;
     const model = build(tf, {
       ...(await pairOptions(parameters, sequenceLength)),
@@ -47,7 +47,7 @@ export default defineTraining<Parameters, Targets>({
       // A pipeline then returns the reward itself, instead of its sigmoid.
       problemType: 'regression',
       scoredInputs: { kinds: [...new Set(kinds)] },
-      ...buildOptions(parameters),
+      ...(await data.buildOptionsOf(parameters)),
     });
     await turnOffDropout([model]);
     return model;
@@ -62,7 +62,7 @@ export default defineTraining<Parameters, Targets>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-3 : 1e-4) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const { maxDocuments: pairs = 1 } = (await data.plan(parameters)).shape;
+    const { maxDocuments: pairs = 1 } = await data.shapeOf(parameters);
     const zeros = () => new Float32Array(batchSize * pairs);
     return { y: { isPair: zeros(), margins: zeros(), centering: zeros() } };
   },

@@ -4,9 +4,8 @@ import type { Chat } from '../data/chat/messages.ts';
 import { Cells } from '../data/corpus/cells.ts';
 import { type Document, exampleOf } from '../data/corpus/documents.ts';
 import { fileRows } from '../data/corpus/file-rows.ts';
-import type { DataPlan } from '../data/plan/data-plan.ts';
 import type { CompletionOptions } from '../program/completions.ts';
-import { type OpenedText, openChatTokenizer, type TextParameters, type textData } from './text.ts';
+import { openChatTokenizer, type TextParameters, type textData } from './text.ts';
 
 /* The sample completions of `causal-lm` and `dpo`. */
 
@@ -15,15 +14,12 @@ export const completionParameters = {
   maxNewTokens: z.int().min(1).default(24),
 };
 type Parameters = TextParameters & z.output<z.ZodObject<typeof completionParameters>>;
-type Data<P extends Parameters> = Pick<ReturnType<typeof textData<P>>, 'plan' | 'locate'>;
+type Data<P extends Parameters> = Pick<ReturnType<typeof textData<P>>, 'planOf' | 'locate'>;
 
 export function checkPrompts({ validationSplit, prompts }: Parameters, context: z.RefinementCtx): void {
   const message = 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts';
   if (validationSplit === 0 && prompts?.length) context.addIssue({ code: 'custom', path: ['prompts'], message });
 }
-
-/** The number of validation rows whose prompts are completed. */
-const sampleCount = 3;
 
 export async function completionsOf<P extends Parameters>(
   parameters: P,
@@ -64,19 +60,10 @@ function promptOf(document: Document): string {
   }
 }
 
-/** Returns the places of the first validation rows of the first source that has any. */
-export function promptRowsOf({ sources, validation: [part] }: OpenedText): DataPlan['promptRows'] {
-  if (part === undefined) return [];
-  const { fileIndices, offsets, splitHashes } = part.corpus;
-  const source = sources.findIndex(({ files }) => files === part.files);
-  const rows = offsets.keys().filter((row) => part.includes(row) && !Number.isNaN(splitHashes[row]));
-  return Array.from(rows.take(sampleCount), (row) => ({ source, fileIndex: fileIndices[row]!, offset: offsets[row]! }));
-}
-
 /** Reads the plan's `promptRows` again. They get one kind, because the chat template applies to all prompts or none. */
 async function validationDocuments<P extends Parameters>(parameters: P, text: Data<P>): Promise<Document[]> {
-  const plan = await text.plan(parameters);
-  const { promptRows = [] } = plan;
+  const plan = await text.planOf(parameters);
+  const { promptRows = [] } = plan ?? {};
   if (promptRows.length === 0) return [];
   const { files, options } = (await text.locate(parameters, plan))[promptRows[0]!.source]!;
   const tokenizer = await openChatTokenizer(parameters);

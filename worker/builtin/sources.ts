@@ -77,12 +77,19 @@ function flowYaml(value: unknown): string {
 /** The maximum number of samples per epoch. It bounds memory, because shuffling takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 
-interface MixedPart {
+export interface MixedPart {
   dataset: ScoredDataset;
   weight: number | undefined;
   /** Names the source in the results of its rows. Undefined if the job has no other source. */
   origin: { source: number; sourceName: string } | undefined;
 }
+
+/** The validation data of a job that holds out nothing. */
+const noSamples: ScoredDataset = {
+  numSamples: 0,
+  getItem: (index) => Promise.reject(new RangeError(`an empty dataset has no sample ${index}`)),
+  rowsOf: () => [],
+};
 
 /**
  * Mixes datasets into one epoch. A dataset's weight is its share of the samples. The epoch lasts until every dataset
@@ -90,7 +97,8 @@ interface MixedPart {
  */
 export function mixture(name: string, parts: readonly MixedPart[]): ScoredDataset {
   const [only] = parts;
-  if (parts.length === 1 && only!.origin === undefined) return only!.dataset;
+  if (only === undefined) return noSamples;
+  if (parts.length === 1 && only.origin === undefined) return only.dataset;
   const weights = parts.map(({ dataset, weight }) => weight ?? dataset.numSamples);
   const scale = Math.max(...parts.map(({ dataset }, at) => dataset.numSamples / weights[at]!));
   const counts = weights.map((weight) => Math.round(weight * scale));

@@ -1,43 +1,34 @@
 import { z } from 'zod';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
+import { pairColumn } from '../data/corpus/classified-rows.ts';
 import { type Corpus, usesChatTemplate } from '../data/corpus/corpus.ts';
 import { hasPairs, rowLengthsOf, type SampleOptions } from '../data/corpus/samples.ts';
-import { type CorpusOptions, openCorpus, refuseUnclearColumns } from '../data/corpus/text-dataset.ts';
-import { refuseUnclearNumbers } from '../data/files/decimal-commas.ts';
+import { type CorpusOptions, openCorpus } from '../data/corpus/text-dataset.ts';
 import { type DataFile, type FileRole, openFiles } from '../data/files/files.ts';
 import { textExtensions } from '../data/files/rows.ts';
-import type { Task } from '../data/labels/task.ts';
-import { checksumOf, digestOf, nameOf, registerInput } from '../data/opened-inputs.ts';
-import type { DataPlan, PlannedData } from '../data/plan/data-plan.ts';
-import { contentDigestOf } from '../data/plan/evaluated-rows.ts';
+import { labelSizesOf } from '../data/labels/label-table.ts';
+import { type Targets, targetsOf } from '../data/labels/label-targets.ts';
+import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
+import type { KeptPlan, TextPlan } from '../data/plan/data-plan.ts';
+import type { TextFacts, TextSourceFacts } from '../data/plan/facts.ts';
+import { dividedAmong, divideTexts, type Part } from '../data/plan/parts.ts';
 import { pickRowLengths } from '../data/plan/row-lengths.ts';
-import {
-  type Part,
-  planLength,
-  planShape,
-  type SampleShape,
-  type ShapeSettings,
-  shorterLengthsOf,
-  usualLengths,
-} from '../data/plan/sample-shape.ts';
-import { type Division, divide, groupedHashes, type Split, type SplitRule, splitOf } from '../data/plan/split.ts';
+import { shorterLengthsOf, usualLengths } from '../data/plan/sample-shape.ts';
+import type { Split } from '../data/plan/split.ts';
+import { contentDigestOf } from '../data/plan/trained-data.ts';
 import type { ScoredDataset } from '../data/results/row-result.ts';
-import { addSummary, dataScope, sharedAcrossThreads, type TrainingText } from '../data/scope.ts';
+import { addSummary, type TrainingText } from '../data/scope.ts';
 import { formatCount } from '../format.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { causalModelTypes, contextLengthOf, modelError } from '../models/hugging-face/config.ts';
 import { internalsOf } from '../models/hugging-face/from-pretrained.ts';
 import { isTextClassifier } from '../models/hugging-face/select-head.ts';
-import type { IndexedDataset } from '../program/define.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
-import { fineTuningParameters, openModel, validationSizeOf } from './fine-tuning.ts';
-import { agreedPlan, planOf, planOfContent, reportedSplit } from './shared-plan.ts';
-import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
+import { type Divided, fineTuningData, type OpenedSource, type Planned } from './data-driver.ts';
+import { fineTuningParameters, openModel } from './fine-tuning.ts';
+import { describeSource, locationOf, type Source, sourceParameters } from './sources.ts';
 
-/*
- * The way of a row in the four text programs: `locate` finds the files, `openCorpus` reads and tokenizes them, `decide`
- * makes the data plan, `partsOf` splits the rows, and the program's `samples` packs them.
- */
+/* What the four text programs give to data-driver.ts: how their files are found and tokenized, and their samples. */
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
@@ -77,133 +68,78 @@ export async function pairOptions(parameters: Parameters, sequenceLength: number
   return { sequenceLength, packed: true, maxDocumentLength: Math.min(sequenceLength, await contextOf(parameters)) };
 }
 
-interface LocatedSource {
+interface LocatedSource extends Pick<OpenedSource, 'isValidation' | 'suffix' | 'origin'> {
   source: Source;
   files: DataFile[];
   options: CorpusOptions;
-  isValidation: boolean;
-  /** Tells the source from the others in messages. Empty if it is the only one. */
-  suffix: string;
-  /** The same for the results of its rows. */
-  origin: { source: number; sourceName: string } | undefined;
 }
 
-export interface OpenedSource extends LocatedSource {
-  corpus: Corpus;
+interface TextSource extends LocatedSource, TextSourceFacts {
   tokenizer: Tokenizer;
 }
 
-export interface TextPart extends OpenedSource, Part {
-  /** The name of the part in messages, such as `training data`. */
-  name: string;
-}
+type PlannedText = Planned<Parameters, TextSource, TextPlan>;
+type DividedText = Divided<Parameters, TextSource, TextPlan>;
 
-export type TextPlan = DataPlan & SampleShape & { split: SplitRule };
-
-/** The sources of `data` and then those of `validationData`, with their rows in each split. */
-export interface OpenedText extends Record<Split, TextPart[]> {
-  sources: OpenedSource[];
+/** The rows that a program turns into samples. */
+interface TextRows {
+  corpus: Corpus;
+  options: SampleOptions;
+  /** Set for a classifier. */
+  targets: Targets | undefined;
+  /** What the plan has had to assume about their labels. */
+  doubts: readonly string[];
 }
 
 interface TextProgram<P> {
-  corpusOptions: (parameters: P) => Promise<CorpusOptions>;
-  settings: (parameters: P) => Promise<Pick<ShapeSettings, 'packing' | 'cutLength'>>;
-  /** Decides a classifier's task, on which the split depends. */
-  task?: (parameters: P, sources: readonly OpenedSource[], kept: DataPlan) => Promise<Task>;
-  /** Makes the further decisions that only this program needs. */
-  decide?: (parameters: P, text: OpenedText, kept: DataPlan) => Promise<DataPlan>;
-  /** Returns the function that turns each part of `split` into samples. */
-  samples: (
+  /** @param plan the job's plan, or else what it keeps of an earlier one */
+  corpusOptions: (parameters: P, plan: KeptPlan | undefined) => Promise<CorpusOptions>;
+  facts: (
     parameters: P,
-    plan: TextPlan,
-    text: OpenedText,
-    split: Split,
-  ) => Promise<(part: TextPart, options: SampleOptions) => ScoredDataset>;
+    sources: readonly TextSourceFacts[],
+    before: KeptPlan | undefined,
+  ) => Promise<Omit<TextFacts, 'kind' | 'sources' | 'sequenceLength' | 'contextLength'>>;
+  samples: (parameters: P, plan: TextPlan, rows: TextRows) => Promise<ScoredDataset>;
 }
 
 /** Builds a text program's functions for its data. */
 export function textData<P extends Parameters>(program: TextProgram<P>) {
-  const locate = async (parameters: P, plan: DataPlan) =>
-    await locateSources(parameters, await program.corpusOptions(parameters), plan);
-  const open = async (parameters: P, plan: DataPlan): Promise<OpenedSource[]> =>
-    await Array.fromAsync(await locate(parameters, plan), async (located) => ({
-      ...located,
-      ...(await openCorpus(located.files, located.options)),
-    }));
-
-  async function decide(parameters: P, kept: DataPlan, sources: OpenedSource[]): Promise<TextPlan> {
-    const corpora = sources.map(({ corpus }) => corpus);
-    if (kept.layouts === undefined) {
-      for (const corpus of corpora) refuseUnclearColumns(corpus, true);
-      refuseUnclearNumbers(corpora.flatMap(({ numbers }) => numbers));
-    }
-    const digests = sources.flatMap(({ corpus, isValidation }) =>
-      isValidation ? [] : contentDigestOf(corpus.splitHashes),
-    );
-    const content = planOfContent(parameters, await openModel(parameters), digests);
-    const settings = {
-      ...(await program.settings(parameters)),
+  const locate = async (parameters: P, plan: KeptPlan | undefined) =>
+    await locateSources(parameters, await program.corpusOptions(parameters, plan), plan);
+  const data = fineTuningData<P, TextSource, TextPlan>({
+    noun: 'row',
+    open: async (parameters, plan) => await Array.fromAsync(await locate(parameters, plan), openSource),
+    factsOf: async (parameters, sources, before) => ({
+      kind: 'texts',
+      sources,
       sequenceLength: parameters.sequenceLength,
       contextLength: await contextOf(parameters),
-      length: dataScope().length,
-      keepsOutliers: content.evaluated?.size === 0,
-    };
-    const task = await program.task?.(parameters, sources, kept);
-    const { split = task === undefined || task.reading === 'score' ? 'byGroup' : 'byClass' } = kept;
-    const needed = planLength(settings, corpora, kept);
-    const partsAt = (sequenceLength: number) =>
-      partsOf(parameters, sources, { ...needed, ...content, sequenceLength, split });
-    const rows = digestOf(corpora.map(({ checksum, numRows }) => [checksum, numRows]));
-    const shape = planShape(settings, needed, partsAt, { ...kept, hasSameRows: rows === kept.rows });
-    const layouts = corpora.map(({ formats, hasChats }) => ({ formats, hasChats }));
-    const own = await program.decide?.(parameters, partsAt(shape.sequenceLength), kept);
-    const sourceDigests = corpora.map(({ checksum, numRows }) => digestOf([checksum, numRows]));
-    return { ...own, ...content, rows, sourceDigests, layouts, ...shape, split, ...(task && { task }) };
-  }
-
-  async function dataset(wanted: Split, parameters: P): Promise<IndexedDataset & { planned: PlannedData }> {
-    let sources: OpenedSource[] | undefined;
-    const plan = await agreedPlan(parameters, async (kept) =>
-      decide(parameters, kept, (sources = await open(parameters, kept))),
-    );
-    sources ??= await open(parameters, plan);
-    const text = partsOf(parameters, sources, plan);
-    // An evaluation trains nothing, but takes the shapes of its step from the training data.
-    const split = plan.evaluated ? 'validation' : wanted;
-    const contentSplit = reportedSplit(text.division, 'row', plan);
-    const samplesOf = await program.samples(parameters, plan, text, split);
-    const trainingDocuments = split === 'training' ? plan.trainingDocuments : null;
-    if (trainingDocuments !== null)
-      addSummary(
-        `training data: a sample holds at most ${formatCount(trainingDocuments, 'row')}, so that the job has enough steps`,
-      );
-    const maxDocuments = trainingDocuments ?? plan.maxDocuments ?? undefined;
-    registerInput('rows', () => digestOfRows(text[split], split));
-    const parts = text[split].map((part) => ({
-      dataset: samplesOf(part, { ...sampleOptionsOf(part, split, text, plan), maxDocuments }),
-      weight: part.weight,
-      origin: part.origin,
-    }));
-    const planned = { plan, split: contentSplit, text: await describeText(parameters, sources, plan) };
-    return { ...mixture(`${split} data`, parts), planned };
-  }
-
-  return {
-    locate,
-    /** Returns the plan, with the shape that the model is built for. */
-    async plan(parameters: P) {
-      const plan = await planOf(parameters, async (kept) => decide(parameters, kept, await open(parameters, kept)));
-      const assumedLength = parameters.sequenceLength ?? Math.min(usualLengths.text, await contextOf(parameters));
-      const shape = {
-        sequenceLength: plan.sequenceLength ?? assumedLength,
-        maxDocuments: plan.maxDocuments ?? undefined,
-      };
-      return { ...plan, shape };
+      ...(await program.facts(parameters, sources, before)),
+    }),
+    divide: ({ sources, plan }) => divideTexts(corporaOf(sources), plan),
+    contentDigestOf: ({ sources }, at) => contentDigestOf(sources[at]!.corpus.splitHashes),
+    rowsOf,
+    classSizesOf: (planned, { at, source, includes }) =>
+      targetsIn(planned, at)?.classSizes?.(labelSizesOf(source.corpus, includes)) ?? [],
+    samplesOf(divided, split, part, doubts) {
+      const options = sampleOptionsOf(divided, split, part);
+      const rows = { corpus: part.source.corpus, options, targets: targetsIn(divided, part.at), doubts };
+      return program.samples(divided.parameters, divided.plan, rows);
     },
-    training: ({ parameters }: { parameters: P }) => dataset('training', parameters),
-    validation: ({ parameters }: { parameters: P }) => dataset('validation', parameters),
-  };
+    describe: describeText,
+  });
+
+  /** Returns the shape that the model is built for. */
+  async function shapeOf(parameters: P) {
+    const plan = await data.planOf(parameters);
+    const assumedLength = parameters.sequenceLength ?? Math.min(usualLengths.text, await contextOf(parameters));
+    return { sequenceLength: plan?.sequenceLength ?? assumedLength, maxDocuments: plan?.maxDocuments ?? undefined };
+  }
+
+  return { ...data, locate, shapeOf };
 }
+
+const corporaOf = (sources: readonly TextSource[]) => sources.map(({ corpus }) => corpus);
 
 const contextOf = async (parameters: Parameters): Promise<number> =>
   contextLengthOf((await openModel(parameters)).config) ?? Infinity;
@@ -212,7 +148,7 @@ const contextOf = async (parameters: Parameters): Promise<number> =>
 async function locateSources(
   parameters: Parameters,
   common: CorpusOptions,
-  { layouts }: DataPlan,
+  plan: KeptPlan | undefined,
 ): Promise<LocatedSource[]> {
   const list = (sources: readonly Source[], role: FileRole) =>
     Array.fromAsync(sources, async (source, at) => {
@@ -228,99 +164,84 @@ async function locateSources(
     const { format, columns, maxRows } = located.source;
     // A source's own format keeps its strings plain, in a mixture whose other sources need the template.
     const appliesTemplate = parameters.chatTemplate !== undefined && format !== 'prompt-completion';
-    const own = { format: format ?? common.format, columns, maxRows, appliesTemplate, layout: layouts?.[at] };
+    const planned = plan?.sources?.[at]?.layout;
+    const layout = planned && 'formats' in planned ? planned : undefined;
+    const own = { format: format ?? common.format, columns, maxRows, appliesTemplate, layout };
     return { ...located, options: { ...common, ...own, isBuiltin: true } };
   });
 }
 
-/** Splits the rows. That happens before packing, so no row is in both training and validation data. */
-function partsOf(
-  parameters: Parameters,
-  sources: OpenedSource[],
-  {
-    split: rule,
-    cutsRows,
-    usualLength,
-    sequenceLength,
-    evaluated,
-  }: Omit<TextPlan, 'maxDocuments' | 'trainingDocuments'>,
-): OpenedText & { division: Division } {
-  const data = dividedAmong(sources, evaluated);
-  const corpora = data.map(({ corpus }) => corpus);
-  const size = evaluated?.size ?? validationSizeOf(parameters);
-  const maxLength = cutsRows ? Infinity : Math.max(usualLength, sequenceLength);
-  const key = ['division', corpora.map(({ checksum, numRows }) => [checksum, numRows]), size, rule, maxLength];
-  const division = sharedAcrossThreads(JSON.stringify(key), () => {
-    if (size === 0 || rule === 'byRow') return divide(corpora, size, rule, 'row');
-    const tables = groupedHashes(corpora).map((splitHashes, at) => {
-      // A row that is left out for its length has no hash, so that it is never held out.
-      for (const [row, length] of rowLengthsOf(corpora[at]!).entries())
-        if (length > maxLength) splitHashes[row] = Number.NaN;
-      return { ...corpora[at]!, splitHashes };
-    });
-    return divide(tables, size, rule, 'row');
-  });
-  const partsIn = (split: Split) =>
-    data.flatMap((opened, at): TextPart[] => {
-      if (split === 'validation' && size === 0) return [];
-      const hashes = division.hashes[at]!;
-      const includes = (row: number) => splitOf(division, hashes[row]!) === split;
-      const weight = split === 'training' ? opened.source.weight : undefined;
-      // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
-      const isInOtherSplit = hashes.length > 0 && !hashes.some((_, row) => includes(row));
-      return isInOtherSplit && weight === undefined
-        ? []
-        : [{ ...opened, name: `${split} data${opened.suffix}`, includes, weight }];
-    });
-  const whole = sources
-    .filter(({ isValidation }, at) => isValidation || evaluated?.uses[at] === 'all')
-    .map((opened) => ({
-      ...opened,
-      name: `validation data${opened.suffix}`,
-      includes: () => true,
-      weight: opened.isValidation ? opened.source.weight : undefined,
-    }));
-  const placeOf = (part: TextPart) => sources.findIndex(({ files }) => files === part.files);
-  const validation = [...whole, ...partsIn('validation')].sort((a, b) => placeOf(a) - placeOf(b));
-  return { sources, division, training: evaluated ? validation : partsIn('training'), validation };
+async function openSource(located: LocatedSource): Promise<TextSource> {
+  const { source, files, options } = located;
+  const { corpus, tokenizer } = await openCorpus(files, options);
+  return {
+    ...located,
+    corpus,
+    tokenizer,
+    path: source.path,
+    weight: source.weight,
+    isCut: source.maxRows !== undefined,
+    layout: { formats: corpus.formats, hasChats: corpus.hasChats },
+    labels: options.labels && { column: options.labels.column, table: corpus },
+    isPairStated: (options.labels?.pairColumn ?? source.columns?.[pairColumn]) !== undefined,
+  };
 }
 
-/** The sources of `data`, except those of an evaluation that need no split. */
-function dividedAmong(sources: readonly OpenedSource[], evaluated: DataPlan['evaluated']): OpenedSource[] {
-  const uses = evaluated?.uses ?? [];
-  return sources.filter(({ isValidation }, at) => !isValidation && uses[at] !== 'all' && uses[at] !== 'unused');
+const targetsIn = ({ plan, sources }: PlannedText, at: number): Targets | undefined =>
+  plan.task && targetsOf(plan.task, sources[at]!.corpus.labels, plan.sources[at]!.labels);
+
+function rowsOf(planned: PlannedText, at: number) {
+  const { corpus } = planned.sources[at]!;
+  const { cutsRows, sequenceLength } = planned.plan;
+  const targets = targetsIn(planned, at);
+  // A reward model cuts no pair.
+  const lengths = !cutsRows || (corpus.isScored && hasPairs(corpus)) ? rowLengthsOf(corpus) : undefined;
+  const isLeftOut = (row: number) =>
+    (lengths !== undefined && lengths[row]! > sequenceLength) || targets?.isUnlabelled(corpus.labelIds[row]!);
+  return { count: corpus.numRows, hashOf: (row: number) => (isLeftOut(row) ? Number.NaN : corpus.systemHashes[row]!) };
 }
 
 function sampleOptionsOf(
-  { name, files, tokenizer, includes, corpus, isValidation }: TextPart,
+  { plan, sources, division }: DividedText,
   split: Split,
-  { sources, division }: OpenedText & { division: Division },
-  { sequenceLength, cutsRows, evaluated }: TextPlan,
+  part: Part<TextSource>,
 ): SampleOptions {
-  const options = { name, files: files.map((file) => file.name), tokenizer, padId: 0, includes, sequenceLength };
-  if (!isValidation) return { ...options, neverCuts: !cutsRows, isHeldOut: split === 'validation' && !evaluated };
-  const prompts = sortedHashes(dividedAmong(sources, evaluated).map((each) => each.corpus.promptHashes));
+  const { files, tokenizer, corpus, isValidation } = part.source;
+  const options = {
+    name: part.name,
+    includes: part.includes,
+    files: files.map((file) => file.name),
+    tokenizer,
+    padId: 0,
+    sequenceLength: plan.sequenceLength,
+    neverCuts: !plan.cutsRows,
+    maxDocuments: (split === 'training' ? plan.trainingDocuments : null) ?? plan.maxDocuments ?? undefined,
+  };
+  if (!isValidation) return { ...options, isHeldOut: split === 'validation' && plan.sources[part.at]!.use === 'train' };
+  const prompts = sortedHashes(dividedAmong(sources, plan).map((each) => each.corpus.promptHashes));
   const trainedRows = corpus.splitHashes.filter((hash) => includesHash(division.sorted, hash)).length;
   const trainedPrompts = corpus.promptHashes.filter((hash) => includesHash(prompts, hash)).length;
-  return { ...options, neverCuts: !cutsRows, trainedRows, trainedPrompts };
+  return { ...options, trainedRows, trainedPrompts };
 }
 
 /** Describes the rows of a split for the fingerprint of the data. */
-function digestOfRows(parts: readonly TextPart[], split: Split): unknown {
-  const hashes = parts.map(({ corpus, includes }) => corpus.rowHashes.filter((_, row) => includes(row)));
+function digestOfRows(parts: readonly Part<TextSource>[], split: Split): unknown {
+  const hashes = parts.map(({ source, includes }) => source.corpus.rowHashes.filter((_, row) => includes(row)));
   // The held-out data remains the same if its rows are reordered, or moved to another source.
-  if (split === 'validation' && !parts[0]!.isValidation) return checksumOf(sortedHashes(hashes));
+  if (split === 'validation' && !parts[0]!.source.isValidation) return checksumOf(sortedHashes(hashes));
   return parts.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
 }
 
-async function describeText(
-  parameters: Parameters,
-  sources: readonly OpenedSource[],
-  { sequenceLength, task }: TextPlan,
-): Promise<TrainingText> {
+async function describeText({ parameters, plan, sources, parts }: DividedText, split: Split): Promise<TrainingText> {
+  const { sequenceLength, task, trainingDocuments } = plan;
+  registerInput('rows', () => digestOfRows(parts[split], split));
+  if (split === 'training' && trainingDocuments !== null)
+    addSummary(
+      `training data: a sample holds at most ${formatCount(trainingDocuments, 'row')}, so that the job has enough steps`,
+    );
   const data = sources.filter(({ isValidation }) => !isValidation);
   const hasRows = task === undefined && data.some(({ corpus }) => corpus.formats.join() !== 'text');
-  const corpora = sources.map(({ corpus }) => corpus);
+  const corpora = corporaOf(sources);
   const isForEncoder = task !== undefined && !(await openScorer(parameters)).isDecoder;
   return {
     rowLengths: isForEncoder ? pickRowLengths(corpora, sequenceLength) : undefined,
@@ -330,7 +251,7 @@ async function describeText(
   };
 }
 
-function plainSourcesAmong(data: readonly OpenedSource[]): NonNullable<TrainingText['plainSources']> {
+function plainSourcesAmong(data: readonly TextSource[]): NonNullable<TrainingText['plainSources']> {
   return data.flatMap(({ source, options: { format }, corpus, tokenizer }, at) => {
     const isMeantAsText = format === 'prompt-completion' || tokenizer.chatTemplate === undefined;
     if (!corpus.hasPlainPrompts || isMeantAsText) return [];

@@ -46,6 +46,7 @@ export type Predictions = z.output<typeof predictions>;
 /** Data for a run's HTML report. Stored in checkpoints, so that a resumed run continues the same curves. */
 export const historySchema = z.object({
   job: z.string(),
+  jobUid: z.string().optional(),
   /** The UID of the job that began this run. A job that resumes an earlier job of its name continues that run. */
   firstJobUid: z.string().optional(),
   program: z.string(),

@@ -1,7 +1,7 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
 import { samplesOfEpochs } from '../data/epochs.ts';
-import { dataPlanSchema } from '../data/plan/data-plan.ts';
+import { savedPlanSchema } from '../data/plan/data-plan.ts';
 import type { FailureReason } from '../errors/termination.ts';
 import { formatEpochs } from '../format.ts';
 import { type Counters, countersOf } from './state.ts';
@@ -128,7 +128,7 @@ export const identitySchema = z.object({
   /** The version of Hayate's rules for turning text rows into tokens. Absent if the job has no text dataset. */
   encodingVersion: z.int().optional(),
   /** What a fine-tuning program has decided about its data. */
-  dataPlan: dataPlanSchema.optional(),
+  dataPlan: savedPlanSchema.optional(),
   /**
    * The base model's files. Set if a resumed job reads its frozen weights from these files. The files may be moved, but
    * their content must not change.

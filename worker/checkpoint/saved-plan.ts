@@ -1,5 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { type DataPlan, dataPlanSchema, keptDecisions } from '../data/plan/data-plan.ts';
+import { type KeptPlan, keptDecisions, type SavedPlan, savedPlanSchema } from '../data/plan/data-plan.ts';
 import type { Layout } from './format.ts';
 import type { JobIdentity } from './identity.ts';
 
@@ -7,9 +7,9 @@ type Settings = Pick<JobIdentity, 'parameters'> & {
   schedule: Pick<JobIdentity['schedule'], 'epochs' | 'globalBatchSize'>;
 };
 
-/** Returns the decisions about its data that a job with the settings `now` takes over from a checkpoint. */
-export function keptPlan({ identity, model }: Pick<Layout, 'identity' | 'model'>, now: Settings): DataPlan {
-  if (identity === undefined) return {};
+/** Returns the decisions about its data that a job with the settings `now` takes over from its checkpoint, if any. */
+export function keptPlan({ identity, model }: Pick<Layout, 'identity' | 'model'>, now: Settings): KeptPlan | undefined {
+  if (identity === undefined) return undefined;
   const valuesOf = ({ parameters, schedule: { epochs, globalBatchSize } }: Settings): Record<string, unknown> => ({
     ...parameters,
     epochs,
@@ -22,7 +22,7 @@ export function keptPlan({ identity, model }: Pick<Layout, 'identity' | 'model'>
 }
 
 /** Releases 0.7.0 and 0.8.0 stored no plan, but their models and identities show what they had decided. */
-function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']): DataPlan {
+function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']): SavedPlan {
   const { config = {}, weights = [] } = model?.pretrained ?? {};
   const outputs = model?.metadata?.classes;
   const { layers } = (model?.topology['config'] ?? {}) as { layers?: { config: Record<string, unknown> }[] };
@@ -38,8 +38,7 @@ function planOfEarlierRelease({ aspects }: JobIdentity, model: Layout['model']):
         name.replaceAll(/\\u([\da-f]{4})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 16))),
       )
     : undefined;
-  return dataPlanSchema.parse({
-    layouts: [],
+  return savedPlanSchema.parse({
     // Both sides of a pair had to fit into the context together.
     maxLength: config['max_position_embeddings'] ?? config['n_positions'],
     ...(others.length === 0 && { sequenceLength: length }),

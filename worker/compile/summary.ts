@@ -5,7 +5,7 @@ import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Doublings } from '../communication/schedule/advice.ts';
 import type { Operation } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
-import type { ContentSplit } from '../data/content-split.ts';
+import type { JobSplit } from '../data/plan/data-plan.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
@@ -79,7 +79,7 @@ export interface BuildSummary {
   savesBest?: boolean;
   hasCallbacks?: boolean;
   /** Set if the program is a built-in program for fine-tuning. */
-  split?: ContentSplit;
+  split?: JobSplit;
 }
 
 export interface IdentifiedBuild extends BuildSummary {

@@ -1,9 +1,8 @@
 import { withMathRandom } from '../engine/seeded-random.ts';
 import type { Batch, Dataset, IndexedDataset } from '../program/define.ts';
 import { batchesOf } from './batch.ts';
-import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
-import type { DataPlan } from './plan/data-plan.ts';
+import type { JobSplit, SavedPlan } from './plan/data-plan.ts';
 import { isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary, TrainingText } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
@@ -35,9 +34,9 @@ export interface DataFingerprint {
   paddingProblem?: string | undefined;
   /** Summaries of the text datasets. They are shown to the user, and are not part of the comparison. */
   summaries: readonly DataSummary[];
-  split?: ContentSplit | undefined;
+  split?: JobSplit | undefined;
   text?: TrainingText;
-  plan?: DataPlan | undefined;
+  plan?: SavedPlan | undefined;
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

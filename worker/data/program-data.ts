@@ -202,7 +202,10 @@ export class ProgramData implements DataSource {
         randomnessProblem,
         ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
-        split: this.planned?.split,
+        split: this.planned && {
+          ...this.planned.split,
+          ...(this.#context.rank === 0 && { rows: this.planned.rows() }),
+        },
         text: this.text,
         plan: this.planned?.plan,
       };

@@ -101,7 +101,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     };
     assert.match((await validate([0, 1, 1])).data![1]!.message, /^validation data: 3 rows/);
     await assert.rejects(validate([0, 2]), /label of the validation data has '2'/);
-    await assert.rejects(validate([-1, -1]), /all rows of the validation data have the label -1/);
+    await assert.rejects(validate([-1, -1]), /column label of the validation data has only -1, which means no label/);
   });
 
   it('plans without absent data, but not with invalid data', async () => {

@@ -24,6 +24,8 @@ export interface Rank0Questions {
   beginDataPlan: () => Promise<string>;
   /** Gives the plan that rank 0 has made to all who wait for it. */
   offerDataPlan: (plan: string) => Promise<void>;
+  /** Returns undefined if the caller must refuse data with two meanings. Only rank 0 must, and only in a new job. */
+  acceptsDataAsBefore: () => Promise<'yes' | undefined>;
 }
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */

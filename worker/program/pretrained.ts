@@ -170,6 +170,8 @@ export interface Lineage {
   lowestTrainedHash?: number | undefined;
   /** The same boundary for each source that a stage has trained on, by the digest of its rows. */
   trainedData?: Readonly<Record<string, number>> | undefined;
+  /** The job whose private directory has the hashes of the trained rows. See worker/data/plan/trained-rows.ts. */
+  jobUid?: string | undefined;
   numericLabels?: NumericLabels | undefined;
   /** The lossy settings of `communication` that any stage has recorded, each as `name: value`. */
   lossySettings?: readonly string[] | undefined;
@@ -192,12 +194,16 @@ const lineageSchema = z.object({
     .catch(undefined),
   lowestTrainedHash: z.number().optional().catch(undefined),
   trainedData: z.record(z.string(), z.number()).optional().catch(undefined),
+  jobUid: z.string().optional().catch(undefined),
   numericLabels: numericLabelsSchema.optional().catch(undefined),
   lossySettings: z.array(z.string()).optional().catch(undefined),
 });
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
   lineageSchema.safeParse(config[lineageKey]).data ?? {};
+
+/** Whether a job of Hayate has exported the model. */
+export const isOwnExport = (lineage: Lineage): boolean => Object.values(lineage).some((value) => value !== undefined);
 
 export interface StoredDtypes {
   /** The dtype of most values. */

@@ -71,10 +71,10 @@ describe('hayate evaluate', () => {
     assert.throws(() => parametersOf([], { ...trained, validationSplit: 0 }), /name a file with --data/);
   });
 
-  it("reads the job's own source as before, and new ones with the layout that its sources share", () => {
+  it("reads all rows of the job's own source with its layout, and new ones with the layout that its sources share", () => {
     const hub = '{ path: owner/set, split: test }';
     assert.deepEqual(parametersOf(['--data', '/jobs/train.csv', '--data', hub, '--data', 's3://b/k'])['data'], [
-      { ...trained.data, path: '/jobs/train.csv' },
+      { path: '/jobs/train.csv', columns: { text: 'body' } },
       { path: 'owner/set', split: 'test', columns: { text: 'body' } },
       { path: 's3://b/k', columns: { text: 'body' } },
     ]);
@@ -86,9 +86,16 @@ describe('hayate evaluate', () => {
     assert.equal(parametersOf(['--model', 'job:other'])['revision'], undefined);
   });
 
-  it("scores another model on the job's held-out rows, if --data is the job's own", () => {
-    assert.equal(parametersOf(['--model', 'owner/base', '--data', '/jobs/train.csv'])['validationSplit'], 0.1);
-    assert.equal(parametersOf(['--model', 'owner/base', '--data', '/new.csv'])['validationSplit'], undefined);
+  it("holds another model as its files have it, and only the job's base as the job does", () => {
+    const qlora = { ...trained, quantization: 'nf4' };
+    const tuningWith = (...args: string[]) => ['lora', 'quantization'].map((name) => parametersOf(args, qlora)[name]);
+    assert.deepEqual(tuningWith('--model', 'owner/other'), [undefined, undefined]);
+    assert.deepEqual(tuningWith('--model', 'owner/base'), [{ rank: 4 }, 'nf4']);
+    assert.deepEqual(tuningWith(), [{ rank: 4 }, 'nf4']);
+  });
+
+  it("scores every row of the job's own file with another model too", () => {
+    assert.equal(parametersOf(['--model', 'owner/base', '--data', '/jobs/train.csv'])['validationSplit'], undefined);
   });
 
   it('gives each evaluation on a cluster its own name, and leaves no local path that it has replaced', () => {

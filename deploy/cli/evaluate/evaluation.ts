@@ -26,6 +26,8 @@ export interface EvaluationRequest {
 
 /** These have changed the model that the job has started from. Its export has them already. */
 const startParameters = ['revision', 'config', 'addedTokens'];
+/** These say how the job has held its own model. Another model is scored as its files have it. */
+const tuningParameters = ['lora', 'quantization'];
 const scheduleParameters = [
   'validationEverySteps',
   'validationEveryEpochs',
@@ -55,12 +57,16 @@ export function evaluationOf(job: Manifest, request: EvaluationRequest): Manifes
     throw refusal(`is no built-in fine-tuning job, so its data cannot be replaced; to evaluate it, ${advice}`);
   }
   if (!metadata.name) throw refusal('has generateName; name the job that has finished with --set metadata.name=NAME');
-  // Another model does not know which rows the job has held out, but must be scored on the same rows.
-  const keepsData = request.data.length === 0 || (request.model !== undefined && isSplitData(request.data, given));
+  const keepsData = request.data.length === 0;
   if (keepsData && given['validationSplit'] === 0) throw refusal('has no validation data; name a file with --data');
 
   const model = request.model?.name ?? `job:${metadata.name}${request.isBest ? '/best' : ''}`;
-  const replaced = [...(model === given['model'] ? [] : startParameters), ...(keepsData ? [] : dataParameters)];
+  const isBase = model === given['model'];
+  const replaced = [
+    ...(isBase ? [] : startParameters),
+    ...(isBase || request.model === undefined ? [] : tuningParameters),
+    ...(keepsData ? [] : dataParameters),
+  ];
   const parameters = {
     ...without(given, [...replaced, ...scheduleParameters]),
     model,
@@ -93,29 +99,22 @@ function nameFor(job: string): string {
   return `${job.length > 2 * half ? job.slice(0, half) + job.slice(-half) : job}${suffix}`;
 }
 
-/** The split is stated, because a file that has grown since would be taken for new data, and scored in full. */
+/** The split is stated, because an evaluation otherwise scores every row of its data. */
 function statedSplit({ validationData, validationSplit = defaultValidationSplit }: Parameters): Parameters {
   return validationData === undefined ? { validationSplit } : {};
-}
-
-/** Whether `given` names the very sources from which the job has held rows out. */
-function isSplitData(given: readonly GivenSource[], { data, validationData, validationSplit }: Parameters): boolean {
-  const own = sourcesIn(data).map((each) => only(each, ['path']));
-  const named = given.map(({ source }) => source);
-  return validationData === undefined && validationSplit !== 0 && isDeepStrictEqual(named, own);
 }
 
 const sourcesIn = (data: unknown): Parameters[] =>
   [data].flat().map((each) => (isObject(each) ? each : { path: each }));
 
-/** A new file is read as the job's own sources are, if those agree. One of the job's own sources stays as it is. */
+/** A file gets the layout that it has in the job. A new one gets that of the job's sources, if those agree. */
 function dataOf(given: readonly GivenSource[], { data, validationData = [] }: Parameters): unknown {
   const own = [data, validationData].flatMap(sourcesIn);
   const [layout, ...others] = own.map((each) => only(each, layoutFields));
   const shared = others.every((each) => isDeepStrictEqual(each, layout)) ? layout : {};
   const sources = given.map(({ source }) => {
-    const same = own.find(({ path }) => isDeepStrictEqual({ path }, source));
-    const merged = same === undefined ? { ...shared, ...source } : without(same, ['weight']);
+    const same = own.find(({ path }) => path === source.path);
+    const merged = { ...(same === undefined ? shared : only(same, layoutFields)), ...source };
     return Object.keys(merged).length === 1 ? source.path : merged;
   });
   return sources.length === 1 ? sources[0] : sources;

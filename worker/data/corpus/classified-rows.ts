@@ -16,6 +16,8 @@ export interface LabelFormat {
   /** Whether the user has listed the classes. */
   hasClasses?: boolean;
   known?: KnownLabels | undefined;
+  /** Whether the backslashes in a list of Python are text, as they were for the checkpoint's classes. */
+  keepsEscapes?: boolean | undefined;
   /** Whether the file names its classes, so that a label is a name even if it looks like a score or a list. */
   isNamed?: boolean;
 }
@@ -52,7 +54,7 @@ export function classifiedRow(cells: Cells, textColumn: string, format: LabelFor
 }
 
 /** Throws if the label is missing, or does not fit `format`. */
-function labelOf(cells: Cells, { column, known, problemType, isNamed }: LabelFormat): RowLabel {
+function labelOf(cells: Cells, { column, known, problemType, isNamed, keepsEscapes }: LabelFormat): RowLabel {
   const value = cells.get(column) ?? '';
   const isSingleLabel = problemType === 'single_label_classification';
   if (Array.isArray(value)) {
@@ -67,7 +69,7 @@ function labelOf(cells: Cells, { column, known, problemType, isNamed }: LabelFor
     throw cells.error(column, 'is too large');
   const isKnown = isNamed || (known !== undefined && classNamed(label, known.names) !== undefined);
   const isName = isKnown || isSingleLabel;
-  if (!isName && listInText.test(label)) return listOf(itemsInText(label));
+  if (!isName && listInText.test(label)) return listOf(itemsInText(label, keepsEscapes));
   if (problemType === 'regression') {
     if (Number.isNaN(score)) throw cells.error(column, 'is not a number');
     return { label: anyScore, score };
@@ -94,11 +96,33 @@ const listOf = (items: readonly string[]): RowLabel => ({ label: listLabel(items
 /** Matches lists as a CSV file has them: `[0, 2]`, `[0 2]`, `['a', 'b']` or `[]`. */
 const listInText = /^\[\s*((['"\d]|-\d|true\b|false\b).*)?\]$/is;
 
-function itemsInText(list: string): string[] {
+/** Each matches an item in single quotes, in double quotes, or without any. */
+const itemPatterns = {
+  escaped: /'([^'\\]*(?:\\.[^'\\]*)*)'|"([^"\\]*(?:\\.[^"\\]*)*)"|[^\s,]+/gs,
+  literal: /'([^']*)'|"([^"]*)"|[^\s,]+/g,
+};
+
+const controlCharacters: Record<string, string> = { n: '\n', r: '\r', t: '\t' };
+
+/** Reads the escapes that Python's `repr` writes. As in Python, any other backslash is text. */
+function unescaped(item: string): string {
+  const escapes = /\\(?:(['"\\nrt])|(x[\da-f]{2}|u[\da-f]{4}|U00(?:0[\da-f]|10)[\da-f]{4}))/g;
+  return item.replaceAll(escapes, (_, character: string | undefined, code: string) =>
+    character === undefined
+      ? String.fromCodePoint(Number.parseInt(code.slice(1), 16))
+      : (controlCharacters[character] ?? character),
+  );
+}
+
+function itemsInText(list: string, keepsEscapes = false): string[] {
   const json = parseOptional(list);
   // Numbers keep their spelling, because that may be the name of a class.
   if (Array.isArray(json) && json.every((item) => typeof item === 'string')) return json.map(normalizedLabel);
-  const matches = list.slice(1, -1).matchAll(/'([^']*)'|"([^"]*)"|[^\s,]+/g);
-  // NumPy writes the float 1 as `1.`.
-  return Array.from(matches, ([bare, single, double]) => normalizedLabel(single ?? double ?? bare.replace(/\.$/, '')));
+  const matches = list.slice(1, -1).matchAll(keepsEscapes ? itemPatterns.literal : itemPatterns.escaped);
+  return Array.from(matches, ([bare, single, double]) => {
+    const inQuotes = single ?? double;
+    // NumPy writes the float 1 as `1.`.
+    if (inQuotes === undefined) return normalizedLabel(bare.replace(/\.$/, ''));
+    return normalizedLabel(keepsEscapes ? inQuotes : unescaped(inQuotes));
+  });
 }

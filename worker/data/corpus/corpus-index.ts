@@ -140,11 +140,8 @@ export function indexEntries(
   { sequences, rejected, score = 0, splitHash, systemHash = splitHash, promptHash = 0 }: EncodedRow,
   format: TextFormat,
   { row, rowHash, labelId, fileIndex }: Record<'row' | 'rowHash' | 'labelId' | 'fileIndex', number>,
-  { offset, position }: { offset: number; position: string },
+  { offset, index, line = 0 }: { offset: number; index: number; line?: number },
 ): Uint32Array {
-  // A position is `line 3`, `line 3, row 2`, or in Parquet `row 2`.
-  const number = Number.parseInt(position.slice(position.indexOf(' ')), 10);
-  const place = position.startsWith('line') ? [offset, number] : [number, 0];
   const words = new Uint32Array(entryWords * sequences.length);
   for (const [at, tokens] of sequences.entries()) {
     const usualKind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
@@ -154,7 +151,7 @@ export function indexEntries(
     entry.integers.set([tokens.length, firstLabel, kind, row, labelId, fileIndex, offset]);
     entry.floats[7] = score;
     entry.doubles.set([rowHash, splitHash, systemHash, promptHash], 4);
-    entry.integers.set(place, 16);
+    entry.integers.set([index, line], 16);
     words.set(entry.integers, at * entryWords);
   }
   return words;

@@ -25,7 +25,7 @@ export const encodingVersion = 10;
  * Increase this number to renew the token cache: if a field of {@link Description} is added or redefined, or if the
  * tokens of some rows change while {@link encodingVersion} stays the same.
  */
-const descriptionVersion = 12;
+const descriptionVersion = 13;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;

@@ -64,7 +64,8 @@ export class RowCounter {
   }
 
   /** Counts a tokenized row, and returns its entries of the index. */
-  add(encoded: EncodedRow, { file, offset, position, rowFormat }: FileRow, fileIndex: number): Uint32Array {
+  add(encoded: EncodedRow, row: FileRow, fileIndex: number): Uint32Array {
+    const { file, rowFormat } = row;
     const { label, prompt, unusedLabel } = encoded;
     for (const name of encoded.unused) if (this.#unused.size < maxUnusedNames) this.#unused.add(name);
     for (const remark of encoded.remarks) this.#remarks[remark] = (this.#remarks[remark] ?? 0) + 1;
@@ -80,7 +81,7 @@ export class RowCounter {
     if (label !== undefined) this.#checksum = crc32(String(rowHash), this.#checksum);
     const labelId = label === undefined ? 0 : this.#labelIdOf(label);
     const numbers = { row: this.#numRows++, rowHash, labelId, fileIndex };
-    return indexEntries(encoded, rowFormat.format, numbers, { offset, position });
+    return indexEntries(encoded, rowFormat.format, numbers, row);
   }
 
   #countSpelling(spelling: string): void {

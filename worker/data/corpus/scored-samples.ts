@@ -66,17 +66,23 @@ function packedInputs(documents: readonly (readonly number[])[], options: Sample
   return { input_ids: ids, position_ids: positions };
 }
 
+interface Classifier {
+  targets: Targets;
+  /** For a decoder, the number of rows for which a sample has targets. An encoder's sample is one row. */
+  slots: number | undefined;
+  head: Head;
+  /** The summary of the samples shows these. */
+  warnings: readonly string[];
+}
+
 /**
  * Returns the samples of a classifier. As in transformers, a cut text keeps its special tokens, and loses its start if
  * the tokenizer's `truncation_side` is `left`.
- * @param slots for a decoder, the number of rows for which a sample has targets. An encoder's sample is one row.
  */
 export function classifiedSamples(
   corpus: Corpus,
   options: SampleOptions,
-  targets: Targets,
-  slots: number | undefined,
-  head: Head,
+  { targets, slots, head, warnings }: Classifier,
 ): ScoredDataset {
   const { tokenizer, sequenceLength, padId } = options;
   const { labelIds, scores } = corpus;
@@ -94,7 +100,7 @@ export function classifiedSamples(
   );
   const first = () => Uint32Array.from(readSequence(corpus, rows[0]!).ids);
   const counts = countsOf(corpus, labelled, rows, sequenceLength);
-  report(corpus, options, counts, numSamples, first, { unlabelled, note, warning: targets.doubts.join('; ') });
+  report(corpus, options, counts, numSamples, first, { unlabelled, note, warning: warnings.join('; ') });
 
   const { templates, truncatesLeft, hasTokenTypes } = sourceOf(tokenizer)!;
   const readRow = (row: number) => {

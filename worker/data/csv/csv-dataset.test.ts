@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { setEnvironmentData } from 'node:worker_threads';
+import { answerOwnQuestions } from '../../io/rank0.ts';
 import { checkMetadata, checkSameEncoding } from '../dataset-info.ts';
 import { randomSplit } from '../random-split.ts';
 import { type CsvDataset, csvDataset } from './csv-dataset.ts';
@@ -53,26 +55,26 @@ describe('csvDataset', () => {
       csvDataset([write('a.csv', first), write('b.csv', second)], columns);
     const pricesOf = async (dataset: Promise<CsvDataset>) => (await samplesOf(await dataset)).map((row) => row.at(-1));
 
-    it('refuses a separator that another file shows to be unclear, and follows its advice', async () => {
-      const refusal = /a.csv has 919,5, and column price of .*b.csv has 1.200, whose point may separate thousands/;
-      await assert.rejects(readBoth(['919,5'], ['1.200']), refusal);
-      await assert.rejects(readBoth(['1.200'], ['919,5']), /has 1.200, whose point/);
-      await assert.rejects(readBoth(['919.5'], ['1,200']), /has 1,200, whose comma/);
-      await assert.rejects(readBoth(['814'], ['1.200']), /has 814, and .* has 1.200, whose point/);
-      assert.deepEqual(await pricesOf(readBoth(['919,5'], ['1200,0'])), [919.5, 1200]);
-      assert.deepEqual(await pricesOf(readBoth(['919,500'], ['1,125'])), [919.5, 1.125]);
+    it('refuses a point that may separate thousands, whatever another file has, and follows its advice', async () => {
+      const refusal = /column price of .*b.csv has 1.200, whose point may separate thousands/;
+      for (const other of ['919,5', '919.5', '80']) await assert.rejects(readBoth([other], ['1.200']), refusal);
+      assert.deepEqual(await pricesOf(readBoth(['919,5'], ['1200'])), [919.5, 1200]);
+      assert.deepEqual(await pricesOf(readBoth(['814'], ['1,125'])), [814, 1.125]);
     });
 
-    it('compares a validation file with the files of its encoding', async () => {
-      const { metadata } = await csvDataset(write('a.csv', ['919,5']), columns);
-      await assert.rejects(csvDataset(write('b.csv', ['1.200']), metadata.csv), /has 919,5, and .* has 1.200/);
-      assert.deepEqual(await pricesOf(csvDataset(write('b.csv', ['1,125']), metadata.csv)), [1.125]);
+    it('reads such a point as before in a job that resumes', async () => {
+      answerOwnQuestions({ acceptsDataAsBefore: async () => 'yes' });
+      try {
+        assert.deepEqual(await pricesOf(readBoth(['80'], ['1.250'])), [80, 1.25]);
+      } finally {
+        setEnvironmentData('hayate:rank0', undefined);
+      }
     });
 
     it('accepts a file that shows its own decimal point, and compares no two columns', async () => {
       assert.deepEqual(await pricesOf(readBoth(['919,5'], ['1.125', '2.5'])), [919.5, 1.125, 2.5]);
-      const files = [write('a.csv', ['7'], '919,5'), write('b.csv', ['1.125'])];
-      assert.deepEqual(await pricesOf(csvDataset(files, columns)), [7, 1.125]);
+      const files = [write('a.csv', ['7'], '919,5'), write('b.csv', ['1.125'], '2.5')];
+      await assert.rejects(csvDataset(files, columns), /column price of .* has 1.125/);
     });
   });
 

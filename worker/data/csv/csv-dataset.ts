@@ -1,12 +1,13 @@
 import { z } from 'zod';
 import { ProgramError, quotationOf, textOf } from '../../errors/program-error.ts';
+import { askRank0 } from '../../io/rank0.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
-import { type NumberSpellings, refuseUnclearNumbers } from '../files/decimal-commas.ts';
+import { isUnclear, refuseUnclearNumbers } from '../files/decimal-commas.ts';
 import { type DataFile, type DataFiles, openFiles } from '../files/files.ts';
 import { classNamed, distinctNames, normalizedLabel, refuseAlikeClasses } from '../labels/class-names.ts';
 import { SampleError } from '../sample-error.ts';
-import { sharedAcrossThreads } from '../scope.ts';
+import { sharedAcrossThreads, whileWaiting } from '../scope.ts';
 import { type ReadColumn, readColumns, type WantedColumn } from './columns.ts';
 import {
   type CategoricalColumn,
@@ -89,21 +90,14 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
   };
 }
 
-/** For each column of an encoding, how its training files write their numbers. Models do not store this. */
-const fittedNumbers = new WeakMap<object, NumberSpellings[][]>();
-
 /** Returns the encoding, and one number per row for each feature column and then for the target. */
 async function readTable(files: readonly DataFile[], columns: CsvOptions | CsvEncoding) {
   const read = await readColumns(files, wantedColumns(columns));
   if (read[0]!.values.length === 0) throw invalid(`found no rows in ${files.map(({ name }) => name).join(', ')}`);
-  for (const [at, { numbers }] of read.entries())
-    refuseUnclearNumbers([...(fittedNumbers.get(columns)?.[at] ?? []), ...numbers]);
+  const unclear = read.flatMap(({ numbers }) => numbers.filter(isUnclear));
+  if (unclear.length > 0 && (await whileWaiting(askRank0('acceptsDataAsBefore'))) === undefined)
+    refuseUnclearNumbers(unclear);
   const csv = isEncoding(columns) ? columns : fit(columns, read);
-  if (csv !== columns)
-    fittedNumbers.set(
-      csv,
-      read.map(({ numbers }) => numbers),
-    );
   const encoded = [...csv.features, csv.target].map((column, at) => encode(read[at]!, column, column === csv.target));
   return { csv, encoded };
 }

@@ -3,7 +3,7 @@ import * as fc from 'fast-check';
 import type { DataFile } from './files.ts';
 import { readRows } from './rows.ts';
 
-async function read(content: string, name = 'a.csv', columns = ['text', 'label'], chunkBytes = 7) {
+async function rowsOf(content: string, name = 'a.csv', columns = ['text', 'label'], chunkBytes = 7) {
   const bytes = Buffer.from(content);
   const file: DataFile = {
     name,
@@ -13,8 +13,10 @@ async function read(content: string, name = 'a.csv', columns = ['text', 'label']
     },
   };
   const options = { columns, numberColumns: ['label'], sampleBy: 'line', skip: assert.ifError } as const;
-  return await Array.fromAsync(readRows(file, options), ({ value }) => value);
+  return await Array.fromAsync(readRows(file, options));
 }
+
+const read = async (...file: Parameters<typeof rowsOf>) => (await rowsOf(...file)).map(({ value }) => value);
 
 describe('a table as a spreadsheet saves it', () => {
   it('has the same rows with any separator, title, case of the header, and repeated header', async () => {
@@ -51,21 +53,12 @@ describe('a table as a spreadsheet saves it', () => {
     assert.deepEqual(await read('text,label\na,"2,25"\n'), [{ text: 'a', label: '2,25' }]);
   });
 
-  it('is refused if a column has decimal commas, and points that may separate thousands', async () => {
-    await assert.rejects(read('text;label\na;1.250\nb;799,5\n'), /has 799,5 and 1.250, whose point may separate/);
-    await assert.rejects(read('text;label\na;1,250\nb;799.5\n'), /has 799.5 and 1,250, whose comma may separate/);
-  });
-
-  it('is refused if the only separators in a column may stand for thousands', async () => {
-    await assert.rejects(read('text;label\na;814\nb;1.110\n'), /has 814 and 1.110, whose point may separate/);
-    await assert.rejects(read('text;label\na;1,110\nb;814\n'), /has 814 and 1,110, whose comma may separate/);
-    const labelsOf = async (cells: string[]) =>
-      (await read(`text;label\n${cells.map((cell) => `a;${cell}\n`).join('')}`)).map(
-        (row) => (row as { label: string }).label,
-      );
-    assert.deepEqual(await labelsOf(['814', '1,115', '2,5']), ['814', '1.115', '2.5']);
-    assert.deepEqual(await labelsOf(['814,000', '1,110']), ['814.000', '1.110']);
-    assert.deepEqual(await labelsOf(['4', '1,125']), ['4', '1.125']);
+  it('numbers its rows as pandas does, which counts empty rows and a repeated header, but no blank line', async () => {
+    const rows = await rowsOf('text,label\na,1\n,\n\n  \n"b\nb",2\ntext,label\n""\nc,3\n');
+    assert.deepEqual(
+      rows.map(({ index, line }) => `${index} on line ${line}`),
+      ['0 on line 2', '2 on line 6', '5 on line 10'],
+    );
   });
 
   it('is refused if its header repeats in another order', async () => {

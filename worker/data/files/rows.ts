@@ -8,7 +8,7 @@ import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from './block-reader.ts';
 import { findHeader, headerPatterns } from './csv-header.ts';
 import { type CsvRecord, cellsOf, csvRecords } from './csv-records.ts';
-import { convertNumber, type NumberSpellings, refuseUnclearNumbers } from './decimal-commas.ts';
+import { convertNumber, type NumberSpellings } from './decimal-commas.ts';
 import type { DataFile } from './files.ts';
 import { float, fromJson } from './python-values.ts';
 
@@ -22,6 +22,10 @@ export interface Row {
   file: string;
   /** The row's place in its file, such as `line 12`. */
   position: string;
+  /** The line on which the row begins, from 1. Parquet has none. */
+  line?: number;
+  /** The row's index in the table that pandas reads from the file. That table also has the records that are no rows. */
+  index: number;
   value: unknown;
   /** The row's size in the file. It is 0 for Parquet, where the size limit applies to whole row groups. */
   bytes: number;
@@ -54,6 +58,7 @@ type Chunks = AsyncIterable<Uint8Array>;
 /** A row before parsing. `bytes` is undefined if the row is too large. */
 interface RawRow {
   position: string;
+  line: number;
   bytes: Uint8Array | undefined;
   /** Whether the row's bounds are certain only if it is valid JSON. Otherwise it may have swallowed other rows. */
   mustParse?: boolean;
@@ -141,11 +146,17 @@ async function* parsed(
   parse: (text: string) => unknown,
   { skip }: RowOptions,
 ): AsyncGenerator<Row> {
-  for await (const { position, bytes, mustParse } of rows) {
+  let index = 0;
+  for await (const { position, line, bytes, mustParse } of rows) {
     try {
-      if (bytes === undefined) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
+      if (bytes === undefined) {
+        index++;
+        throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
+      }
       const text = utf8.decode(bytes).replace(/\r$/, '');
-      if (mustParse || text.trim() !== '') yield { file, position, value: parse(text), bytes: bytes.length };
+      if (!mustParse && text.trim() === '') continue;
+      const value = parse(text);
+      yield { file, position, line, index: index++, value, bytes: bytes.length };
     } catch (error) {
       if (mustParse) throw unskippable(file, position, error);
       skip(new SampleError(file, position, error));
@@ -188,7 +199,7 @@ async function* parquetRows(file: DataFile, options: RowOptions): AsyncGenerator
         ]);
         const value = { ...unread, ...Object.fromEntries(cells) };
         if (classNames !== undefined) value[labelColumn] = nameOfClass(value[labelColumn], classNames);
-        yield { file: row.file, position: row.position, value, bytes: 0, classNames };
+        yield { file: row.file, position: row.position, index: group.first + offset, value, bytes: 0, classNames };
       }
     }
   }
@@ -229,21 +240,18 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
   const { columns, neededColumns = [columns], numberColumns = [], ignoresOtherCells = false, skip } = options;
   await using start = await peek(stream, csvHeadBytes);
   const { line: headerLine, separator, ignoresCase } = await findHeader(start.head, isTsv, neededColumns);
-  const numbers = (separator === ';' ? numberColumns : []).map((column) => ({
-    file,
-    column,
-    unclear: {},
-    decimal: {},
-  }));
+  const numbers = (separator === ';' ? numberColumns : []).map((column) => ({ file, column }));
   let headers: ReturnType<typeof headerPatterns> | undefined;
   let isIgnored: boolean[] = [];
   let header: string[] | undefined;
   let emptyRow: Record<string, string> = {};
+  let records = 0;
   const read = ({ text, firstLine, lineBreaks }: CsvRecord): Row | undefined => {
     if (firstLine < headerLine) return undefined;
     // Files that were joined with cat repeat their header, and their byte order mark.
     const position = `line ${firstLine}`;
     if (text !== undefined && headers?.inAnyOrder(text)) {
+      records++;
       if (headers.repeated.test(text)) return undefined;
       throw unskippable(file, position, 'the header repeats with its columns in another order; split the file there');
     }
@@ -256,6 +264,9 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
         position,
         'a quote is misplaced or not closed; put its cell in quotes, and write "" for "',
       );
+    // Pandas passes over a line of spaces, and can only skip a record with too many cells.
+    const isInTable = header !== undefined && raw.length <= header.length && (raw.length > 1 || /[^ \t]/.test(text));
+    const index = isInTable ? records++ : records;
     // Spreadsheets write an empty row as its separators.
     if (/^[ \t,;"]*$/.test(text) && cellsOf(text, [], separator)!.every((cell) => cell.trim() === '')) return undefined;
     try {
@@ -273,7 +284,7 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       const value = { ...emptyRow };
       for (let at = 0; at < cells.length; at++) if (!isIgnored[at]) value[header[at]!] = cells[at]!;
       for (const spellings of numbers) convertNumber(value, spellings);
-      return { file, position, value, bytes: text.length + 1, isCsv: true, numbers };
+      return { file, position, line: firstLine, index, value, bytes: text.length + 1, isCsv: true, numbers };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
       // A lost opening quote splits one row into several, of which the last has the closing quote.
@@ -283,13 +294,12 @@ async function* csvRows(file: string, stream: Chunks, isTsv: boolean, options: R
       return undefined;
     }
   };
-  for await (const records of csvRecords(start.all, maxRowBytes, separator)) {
-    for (const record of records) {
+  for await (const ofChunk of csvRecords(start.all, maxRowBytes, separator)) {
+    for (const record of ofChunk) {
       const row = read(record);
       if (row !== undefined) yield row;
     }
   }
-  for (const spellings of numbers) refuseUnclearNumbers([spellings]);
 }
 
 /** Reads at least `bytes` ahead, if the stream has as many. `all` yields the whole stream. */
@@ -365,11 +375,12 @@ async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
       }
       buffer.add(chunk.subarray(start, newline < 0 ? undefined : newline));
       if (newline < 0) break;
-      yield { position: `line ${line++}`, bytes: buffer.take() };
+      yield { position: `line ${line}`, line, bytes: buffer.take() };
+      line++;
       start = newline + 1;
     }
   }
-  if (buffer.length > 0) yield { position: `line ${line}`, bytes: buffer.take() };
+  if (buffer.length > 0) yield { position: `line ${line}`, line, bytes: buffer.take() };
 }
 
 /**
@@ -420,7 +431,8 @@ async function* elements(file: string, chunks: Chunks): AsyncGenerator<RawRow> {
         buffer.add(chunk.subarray(start, at));
         hasEnded = character === ']';
         const isEmptyArray = hasEnded && count === 0 && firstLine === 0;
-        if (!isEmptyArray) yield { position: position(), bytes: buffer.take(), mustParse: true };
+        if (!isEmptyArray)
+          yield { position: position(), line: firstLine || line, bytes: buffer.take(), mustParse: true };
         count++;
         start = at + 1;
         previousLine = firstLine;

@@ -148,26 +148,31 @@ export function deepGrayWarningOfFolder(root: string, { pathOf }: ImageFolder, i
 
 const sizeOf = (root: string, file: string) => statSync(path.join(root, file), { throwIfNoEntry: false })?.size;
 
+function readOnce<T>(root: string, key: unknown, read: () => T): T | Awaited<T> {
+  try {
+    return sharedAcrossThreads(JSON.stringify(['imageFolder', root, key]), read);
+  } catch (error) {
+    const problem = `${root} cannot be read: ${String(error)}${adviceOnPath(error)}`;
+    throw asUnavailable(root, error) ?? new ProgramError('readFailed', problem, { cause: error });
+  }
+}
+
+/** Lists the subdirectories that may be classes. A hidden one is included only if `hiddenClasses` names it. */
+export const classDirectories = (root: string, hiddenClasses: readonly string[] = []): string[] =>
+  readOnce(root, { hiddenClasses }, () => distinctNames(subdirectories(root, hiddenClasses)));
+
 function scan(root: string, given: readonly string[] | undefined): { classes: readonly string[]; listing: Listing } {
   const scope = dataScope();
   const invalid = (problem: string) => new ProgramError('badData', `${root} ${problem}`);
-  const readOnce = <T>(key: unknown, read: () => T) => {
-    try {
-      return sharedAcrossThreads(JSON.stringify(['imageFolder', root, key]), read);
-    } catch (error) {
-      const problem = `${root} cannot be read: ${String(error)}${adviceOnPath(error)}`;
-      throw asUnavailable(root, error) ?? new ProgramError('readFailed', problem, { cause: error });
-    }
-  };
   const named = given ?? scope.classes;
   const hiddenClasses = named?.filter(isHidden) ?? [];
-  const found = readOnce({ hiddenClasses }, () => distinctNames(subdirectories(root, hiddenClasses)));
+  const found = classDirectories(root, hiddenClasses);
   const classes = named ?? found;
   if (!found.some((name) => named?.includes(name))) refuseSplitsAsClasses(root, found);
   const unknown = found.filter((name) => classNamed(name, classes) === undefined);
   if (given === undefined && unknown.length > 0)
     throw invalid(`has classes that the training data lacks: ${names(unknown)}; remove them or set classes`);
-  const listing = readOnce(classes, () => listImages(root, classes));
+  const listing = readOnce(root, classes, () => listImages(root, classes));
   if (listing.labels.length === 0)
     throw invalid(`needs one subdirectory per class, with image files; it has ${names(found) || 'none'}`);
   // Reject directories without images. They would count as classes and shift the labels.

@@ -143,13 +143,12 @@ async function writeTable(
         }
         appendFileSync(images, image);
         endByte += Buffer.byteLength(image);
-        const rowNumber = Number(row.position.replace('row ', ''));
         index.push(
           endByte,
           labelIdOf(labels, label),
           splitHashOf(image),
           at,
-          rowNumber,
+          row.index,
           Number(typeof image === 'string'),
         );
       }

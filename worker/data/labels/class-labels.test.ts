@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mapLabels } from './class-labels.ts';
+import { mapLabels } from './testing/map-labels.ts';
 
 describe('mapLabels', () => {
   /** Maps the labels of several Parquet files, each of which has a row for every name in its list. */
@@ -31,7 +31,7 @@ describe('mapLabels for the classes 1, 2 and 3', () => {
     const common = { classes: ['1', '2', '3'], areClassesGiven: false, labelColumn: 'label', isCut: false };
     return mapLabels({ ...common, ...labels, name: 'training data', ...settings });
   }
-  const evaluation = { name: 'validation data', onlyEvaluates: true };
+  const evaluation = { name: 'validation data', isTrained: false, trainsHead: false };
 
   it('says so if it reads labels as indices that could be names, until the user has chosen', () => {
     for (const job of [{}, evaluation, { areClassesGiven: true }]) {

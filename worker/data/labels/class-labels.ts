@@ -1,16 +1,12 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { NumericLabels } from '../../program/pretrained.ts';
 import { classesLine, classNamed, normalizedLabel } from './class-names.ts';
+import { indicesOf, type LabelMapping, labelLookup, noLabel, positionsOf } from './label-lookup.ts';
 import { isNumber, type Labels, type LabelTable } from './label-table.ts';
 
-/** The label of unlabelled rows in GLUE, SNLI and IMDB. In other datasets, -1 can be a real class. */
-export const noLabel = '-1';
-
-export const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 export const isIndexBelow = (label: string, count: number) => /^(0|[1-9]\d*)$/.test(label) && Number(label) < count;
 /** Whether distinct labels are the numbers from 0 on, without a gap. */
 export const areIndices = (labels: readonly string[]) => labels.every((label) => isIndexBelow(label, labels.length));
-const positionsOf = (names: readonly string[]) => new Map(names.map((name, at) => [name, at] as const).reverse());
 export const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
 
 export interface LabelRequest {
@@ -27,26 +23,21 @@ export interface LabelRequest {
   labelColumn: string;
   /** Whether `maxRows` cuts any source of the training data. */
   isCut: boolean;
-  /** Whether the job only evaluates, and so has no training data. Default: false. */
-  onlyEvaluates?: boolean;
+  /** Whether the job trains on rows of this source. */
+  isTrained: boolean;
+  /** Whether the job trains on any source. Otherwise it keeps the model's head as it is. */
+  trainsHead: boolean;
   /** The task's decision, if it has one. */
   numericLabels?: NumericLabels | undefined;
   /** Whether `numericLabels` is the user's parameter. Default: false. */
   isReadingGiven?: boolean;
 }
 
-export interface LabelMapping {
-  /** For each of the source's labels, its index in `classes`, or -1 if its rows are dropped. */
-  classOf: number[];
-  /** What had to be assumed. The job warns of each entry. */
-  doubts: string[];
-}
-
 type ClassList = readonly string[];
 
 /**
- * Maps the labels of one data source to classes. A Parquet file may list the names of its classes in its metadata, and
- * its labels are then these names. The first rule that applies to a label decides:
+ * Decides how the labels of one source name the classes. A Parquet file may list the names of its classes in its
+ * metadata, and its labels are then these names. The first rule that applies to a label decides:
  *
  * 1. If a file's list holds only indices into the given `classes`, and some of them are not names in `classes`, the
  *    file's labels are these indices. `class_encode_column` of `datasets` writes such a list: `0, 1, 10, 11, 2, …`.
@@ -63,9 +54,11 @@ type ClassList = readonly string[];
  *    stand for the missing class.
  * 6. Any other label is refused.
  *
+ * @param kept the source's mapping in the checkpoint. It holds for as long as it knows every label.
+ * @returns the mapping, and what had to be assumed
  * @throws ProgramError if a list or a label is refused
  */
-export function mapLabels(request: LabelRequest): LabelMapping {
+export function planMapping(request: LabelRequest, kept?: LabelMapping): { mapping: LabelMapping; doubts: string[] } {
   const { classes, areClassesGiven, source, written, numericLabels } = request;
   const names = classes.map(normalizedLabel);
   const byName = positionsOf(names);
@@ -84,7 +77,12 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const nameOf = (label: string) => classNamed(label, names) ?? renamed.get(label) ?? label;
   const isListed = (label: string) => label === noLabel || byName.has(nameOf(label));
   const unlisted = ownNamedLists.find((list) => !list.every(isListed));
-  if (areClassesGiven && unlisted !== undefined) {
+  const unknownLabelOf = (mapping: LabelMapping) => {
+    const classOf = labelLookup(classes, mapping);
+    return source.labels.find((label) => classOf(label) === undefined);
+  };
+  const holding = kept !== undefined && unknownLabelOf(kept) === undefined ? kept : undefined;
+  if (holding === undefined && areClassesGiven && unlisted !== undefined) {
     const problem = `a file of the ${request.name} names its classes ${textOf(unlisted)}, but classes has other names`;
     throw new ProgramError('badData', `${problem}; list these names in classes, or rename them in the file`);
   }
@@ -92,26 +90,31 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const found = written.found.map(nameOf);
   const decidesForItself = areClassesGiven && (source.classLists.length > 0 || !names.some(isNumber));
   const deciding = decidesForItself ? source.labels.filter((label) => !numbered.has(label)).map(nameOf) : found;
-  const usesNames = numericLabels
+  const hasNames = numericLabels
     ? numericLabels === 'names' || source.classLists.length > 0
     : withoutNoLabel(deciding).every((label) => byName.has(label));
-  const values = usesNames ? byName : byIndex;
-  const hasAllClasses = source.classLists.length > 0 || withoutNoLabel(found).length >= classes.length;
-  const classOf = source.labels.map((writtenLabel) => {
-    if (numbered.has(writtenLabel)) return Number(writtenLabel);
-    const label = nameOf(writtenLabel);
-    if (values.has(label)) return values.get(label)!;
-    if (label === noLabel && hasAllClasses) return -1;
-    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf(usesNames ? names : indicesOf(classes))}`;
+  const meantBy = (label: string) => {
+    if (!numbered.has(label)) return renamed.get(label);
+    return hasNames ? names[Number(label)] : undefined;
+  };
+  const mapping: LabelMapping = holding ?? {
+    meaning: hasNames ? 'names' : 'indices',
+    renamed: source.labels.flatMap((label) => (meantBy(label) === undefined ? [] : [[label, meantBy(label)!]])),
+    dropsMinusOne: source.classLists.length > 0 || withoutNoLabel(found).length >= classes.length,
+  };
+  const usesNames = mapping.meaning === 'names';
+  const unknown = unknownLabelOf(mapping);
+  if (unknown !== undefined) {
+    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(nameOf(unknown))}, and not ${textOf(usesNames ? names : indicesOf(classes))}`;
     const advice = adviceOnUnknownLabel(request, found);
     const why = numericLabels === 'indices' && !usesNames ? `, which are the indices of ${textOf(classes)}` : '';
     throw new ProgramError('badData', `${problem}${why}; ${advice}`);
-  });
+  }
 
   // All sources have the same classes, so warn of the classes only with the training data.
   const labels = { found, declared: written.declared.map(nameOf), lists: written.lists };
-  const assumesIndices = request.onlyEvaluates && !usesNames && numericLabels === undefined;
-  const warnsOfClasses = request.name.startsWith('training') || assumesIndices;
+  const assumesIndices = !request.trainsHead && !usesNames && numericLabels === undefined;
+  const warnsOfClasses = request.isTrained || assumesIndices;
   const doubts = warnsOfClasses ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
   const indexThatIsName =
     numericLabels === 'indices' && !usesNames && areAllAmong(found, names) ? withoutNoLabel(found)[0] : undefined;
@@ -132,7 +135,7 @@ export function mapLabels(request: LabelRequest): LabelMapping {
     const problem = 'the labels are indices into classes, but a Parquet file has these classes in another order';
     doubts.push(`${problem}; if the labels count as in that file, set classes to ${textOf(reordered)}`);
   }
-  return { classOf, doubts };
+  return { mapping, doubts };
 }
 
 const areAllAmong = (labels: readonly string[], names: readonly string[]) =>
@@ -140,13 +143,13 @@ const areAllAmong = (labels: readonly string[], names: readonly string[]) =>
 
 /** @param found the labels of all sources */
 function adviceOnUnknownLabel(request: LabelRequest, found: readonly string[]): string {
-  const { classes, source, numericLabels, onlyEvaluates } = request;
+  const { classes, source, numericLabels, trainsHead } = request;
   const other = numericLabels === 'names' ? 'indices' : 'names';
   const labelsOfOther = other === 'names' ? classes.map(normalizedLabel) : indicesOf(classes);
   // Without the rows that do not fit, all other labels would be off by one.
   if (numericLabels !== undefined && areAllAmong(found, labelsOfOther))
     return `if the labels are ${other}, set numericLabels: ${other}`;
-  if (onlyEvaluates) return evaluationAdvice(classes, source.classLists.flat());
+  if (!trainsHead) return evaluationAdvice(classes, source.classLists.flat());
   return 'correct it, or list all classes in classes';
 }
 
@@ -180,7 +183,7 @@ function renamedClasses(lists: readonly ClassList[], classes: readonly string[])
  * @param listsIndices whether a file of the source lists its classes as indices
  */
 function doubtsAboutClasses(
-  { classes, areClassesGiven, isCut, onlyEvaluates, numericLabels, isReadingGiven }: LabelRequest,
+  { classes, areClassesGiven, isCut, trainsHead, numericLabels, isReadingGiven }: LabelRequest,
   { found, declared, lists }: LabelRequest['written'],
   listsIndices: boolean,
 ): string[] {
@@ -190,7 +193,7 @@ function doubtsAboutClasses(
   const usesIndices = (numericLabels === 'indices' && declared.length === 0) || !fitsNames;
   // The parameter confirms nothing about classes that are no numbers.
   const isConfirmed = isReadingGiven === true && numericLabels !== undefined;
-  // `mapLabels` has its own warning for indices that could be names.
+  // `planMapping` has its own warning for indices that could be names.
   const assumesOrder = usesIndices && !fitsNames && !isConfirmed;
   const present = new Set(found);
   const firstClass = `0 is ${textOf(classes[0])}`;
@@ -206,9 +209,9 @@ function doubtsAboutClasses(
   }
   if (assumesOrder) {
     // An evaluation keeps the model's head, so it cannot have the classes in another order.
-    const [model, advice] = onlyEvaluates
-      ? ['model', 'if your labels count in another order, replace them with the names']
-      : ['base model', 'set classes to the names in the order of your labels'];
+    const [model, advice] = trainsHead
+      ? ['base model', 'set classes to the names in the order of your labels']
+      : ['model', 'if your labels count in another order, replace them with the names'];
     const assumption = `the labels have no names, so those of the ${model} are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
     doubts.push(`${assumption}${classes.length > 2 ? ', and so on' : ''}; ${advice}`);
   }

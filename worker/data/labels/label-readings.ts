@@ -1,5 +1,5 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import type { ProblemType } from '../../program/pretrained.ts';
+import type { NumericLabels, ProblemType, ScoreScale } from '../../program/pretrained.ts';
 import { areIndices, withoutNoLabel } from './class-labels.ts';
 import { classesLine, classNamed, normalizedLabel } from './class-names.ts';
 import { anyScore, isClass, isFraction, isList, isNumber, itemsOf, tokenLabelsError } from './label-table.ts';
@@ -27,6 +27,12 @@ export interface Head {
   /** Empty if the outputs have only placeholders such as `LABEL_0`. */
   names: string[];
   problemType: unknown;
+  hasBias: boolean;
+  /** Whether a job of Hayate has trained it. */
+  isOwn: boolean;
+  /** Set if that job has trained it on standardized scores. */
+  scale?: ScoreScale | undefined;
+  numericLabels?: NumericLabels | undefined;
 }
 
 export interface ReadingRequest {

@@ -16,6 +16,14 @@ export const isClass = (label: string) => !label.startsWith(marker);
 export const isFraction = (label: string): boolean => isNumber(label) && !Number.isInteger(Number(label));
 export const isNumber = (label: string) => /^[-+]?(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?$/i.test(label);
 
+const flags = new Map([
+  ['true', 1],
+  ['false', 0],
+]);
+/** The items of a list as numbers, with NaN for a name. */
+export const numbersOf = (label: string): number[] =>
+  itemsOf(label).map((item) => flags.get(item.toLowerCase()) ?? (isNumber(item) ? Number(item) : Number.NaN));
+
 /** The limit on classes. A column with more values probably holds something else, such as an id. */
 export const maxClasses = 10_000;
 

@@ -1,10 +1,10 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { describeClasses } from '../dataset-info.ts';
-import { type LabelRequest, mapLabels } from './class-labels.ts';
-import type { Problem } from './label-readings.ts';
-import { anyScore, isClass, isList, isNumber, itemsOf } from './label-table.ts';
+import { type LabelMapping, labelLookup, noClass } from './label-lookup.ts';
+import { itemsOf, numbersOf } from './label-table.ts';
+import type { Task } from './task.ts';
 
-/* Turns the labels of one data source into the targets of the model, by the reading of the training data. */
+/* Turns the labels of one data source into the targets of the model, as the data plan says. */
 
 /** What a classifier should output for the rows of a source. */
 export interface Targets {
@@ -17,135 +17,89 @@ export interface Targets {
   of: (label: number, score: number) => ArrayLike<number>;
   /** Describes the selected rows for the summary. `sizes` has the number of rows with each of the source's labels. */
   describe: (sizes: Uint32Array, scores: Float32Array) => string;
-  /** What had to be assumed. The job warns of each entry. */
-  doubts: string[];
   /** Converts the number of rows with each label to the number of rows of each class. Undefined without classes. */
   classSizes?: (labelSizes: Uint32Array) => number[];
 }
 
-type Request = LabelRequest & Problem & { scores: Float32Array };
+/** The names by which the rows call the task's outputs. */
+export const classesOf = ({ outputs, spellings = outputs }: Task): string[] => spellings;
 
-/** @throws ProgramError if a label does not fit the reading */
-export function targetsOf(request: Request): Targets {
-  switch (request.reading) {
+/** @param mapping the source's mapping, which the plan has if the labels are classes */
+export function targetsOf(task: Task, labels: readonly string[], mapping: LabelMapping | undefined): Targets {
+  const classes = classesOf(task);
+  const isRegression = task.problemType === 'regression';
+  switch (task.reading) {
     case 'class':
-      return classTargets(request);
+      return classTargets(classes, classIndicesOf(classes, labels, mapping!));
     case 'set':
-      return setTargets(request);
+      return setTargets(classes, classIndicesOf(classes, labels, mapping!));
     case 'score':
-      return scoreTargets(request);
+      return scoreTargets(isRegression);
     case 'vector':
-      return vectorTargets(request);
+      return vectorTargets(classes, labels, isRegression);
   }
 }
 
-/** Throws ProgramError unless all labels of the source pass `fits`. */
-function requireLabels(
-  request: Request,
-  fits: (label: string) => boolean,
-  expected: string,
-  advice = 'correct it',
-): void {
-  const label = request.source.labels.find((each) => !fits(each));
-  if (label === undefined) return;
-  const shown = label === anyScore ? 'a fraction' : textOf(isList(label) ? itemsOf(label) : label);
-  const problem = `column ${request.labelColumn} of the ${request.name} has ${shown}, and not ${expected}`;
-  throw new ProgramError('badData', `${problem}; ${advice}`);
+/** Returns, for each label, the indices of its classes. */
+function classIndicesOf(classes: readonly string[], labels: readonly string[], mapping: LabelMapping): number[][] {
+  const lookUp = labelLookup(classes, mapping);
+  const indexOf = (item: string) => {
+    const index = lookUp(item);
+    if (index !== undefined) return index;
+    const problem = `this worker's data has the label ${textOf(item)}, which that of rank 0 lacks`;
+    throw new ProgramError('badData', `${problem}; give all workers the same files`);
+  };
+  return labels.map((label) => itemsOf(label).map(indexOf));
 }
 
 const never = () => false;
 
-/** @param classesOf for each label, the indices of its classes */
-function withClasses({ classes }: Request, classesOf: readonly (readonly number[])[], note = '') {
+function withClasses(classes: readonly string[], indices: readonly (readonly number[])[], note = '') {
   const classSizes = (labelSizes: Uint32Array) => {
     const sizes = classes.map(() => 0);
-    for (const [label, indices] of classesOf.entries())
-      for (const index of new Set(indices)) if (index >= 0) sizes[index]! += labelSizes[label]!;
+    for (const [label, ofLabel] of indices.entries())
+      for (const index of new Set(ofLabel)) if (index !== noClass) sizes[index]! += labelSizes[label]!;
     return sizes;
   };
   return { classSizes, describe: (labelSizes: Uint32Array) => note + describeClasses(classes, classSizes(labelSizes)) };
 }
 
-function classTargets(request: Request): Targets {
-  requireLabels(request, isClass, 'a class like the training data', 'correct it, or set problemType');
-  const { classOf, doubts } = mapLabels(request);
-  const isUnlabelled = (label: number) => classOf[label]! < 0;
-  const classes = withClasses(
-    request,
-    classOf.map((index) => [index]),
-  );
-  return { size: 1, array: Int32Array, isUnlabelled, of: (label) => [classOf[label]!], doubts, ...classes };
+function classTargets(classes: readonly string[], indices: number[][]): Targets {
+  const isUnlabelled = (label: number) => indices[label]![0] === noClass;
+  return { size: 1, array: Int32Array, isUnlabelled, of: (label) => indices[label]!, ...withClasses(classes, indices) };
 }
 
 const severalLabels = 'several labels per row, of ';
 
-function setTargets(request: Request): Targets {
-  const { classes, source } = request;
-  requireLabels(request, (label) => label !== anyScore, 'a list of classes');
-  const lists = source.labels.map(itemsOf);
-  const items = [...new Set(lists.flat())];
-  const { classOf, doubts } = mapLabels({ ...request, source: { ...source, labels: items } });
-  const indexOf = new Map(items.map((item, at) => [item, classOf[at]!]));
-  const classesOf = lists.map((list) => list.map((item) => indexOf.get(item)!));
+function setTargets(classes: readonly string[], indices: number[][]): Targets {
   // A row whose only label is -1 has not been labelled. An empty list means that none of the classes applies.
-  const isUnlabelled = (label: number) => classesOf[label]!.length > 0 && classesOf[label]!.every((index) => index < 0);
-  const of = (label: number) => classes.map((_, index) => Number(classesOf[label]!.includes(index)));
+  const isUnlabelled = (label: number) =>
+    indices[label]!.length > 0 && indices[label]!.every((index) => index === noClass);
+  const of = (label: number) => classes.map((_, index) => Number(indices[label]!.includes(index)));
   return {
     size: classes.length,
     array: Float32Array,
     isUnlabelled,
     of,
-    doubts,
-    ...withClasses(request, classesOf, severalLabels),
+    ...withClasses(classes, indices, severalLabels),
   };
 }
 
-const isProbability = (value: number) => value >= 0 && value <= 1;
-const rounded = (value: number) => Number(value.toPrecision(4));
+export const rounded = (value: number) => Number(value.toPrecision(4));
 
-function scoreTargets(request: Request): Targets {
-  const isRegression = request.problemType === 'regression';
-  requireLabels(
-    request,
-    (label) => label === anyScore || (isNumber(label) && Math.abs(Number(label)) < 2 ** 127),
-    'a number',
-  );
-  const outside = isRegression ? undefined : request.scores.find((score) => !isProbability(score));
-  if (outside !== undefined) {
-    const problem = `column ${request.labelColumn} of the ${request.name} has ${rounded(outside)}, and not a probability`;
-    throw new ProgramError('badData', `${problem}; correct it, or set problemType: regression`);
-  }
+function scoreTargets(isRegression: boolean): Targets {
   const describe = (_: unknown, scores: Float32Array) => {
     const least = scores.reduce((a, b) => Math.min(a, b), Infinity);
     const most = scores.reduce((a, b) => Math.max(a, b), -Infinity);
     return `${isRegression ? 'a regression on scores' : 'one logit, for labels'} from ${rounded(least)} to ${rounded(most)}`;
   };
-  return { size: 1, array: Float32Array, isUnlabelled: never, of: (_, score) => [score], describe, doubts: [] };
+  return { size: 1, array: Float32Array, isUnlabelled: never, of: (_, score) => [score], describe };
 }
 
-const flags = new Map([
-  ['true', 1],
-  ['false', 0],
-]);
-const numbersOf = (label: string) =>
-  itemsOf(label).map((item) => flags.get(item.toLowerCase()) ?? (isNumber(item) ? Number(item) : Number.NaN));
-
-function vectorTargets(request: Request): Targets {
-  const { classes, source, areClassesGiven } = request;
+function vectorTargets(classes: readonly string[], labels: readonly string[], isRegression: boolean): Targets {
   const size = classes.length;
-  const isRegression = request.problemType === 'regression';
-  const isValid = isRegression ? (value: number) => Number.isFinite(Math.fround(value)) : isProbability;
-  const fits = (label: string) => isList(label) && numbersOf(label).length === size && numbersOf(label).every(isValid);
-  const expected = `a list of ${size} numbers${isRegression ? '' : ' from 0 to 1'}`;
-  requireLabels(
-    request,
-    fits,
-    expected,
-    areClassesGiven ? 'correct it, or give classes a name for each number' : undefined,
-  );
-  const of = (label: number) => numbersOf(source.labels[label]!);
-  const targets = { size, array: Float32Array, isUnlabelled: never, of, doubts: [] };
+  const targets = { size, array: Float32Array, isUnlabelled: never, of: (label: number) => numbersOf(labels[label]!) };
   if (isRegression) return { ...targets, describe: () => `a regression on ${size} scores per row` };
-  const classesOf = source.labels.map((label) => numbersOf(label).flatMap((value, at) => (value > 0.5 ? at : [])));
-  return { ...targets, ...withClasses(request, classesOf, severalLabels) };
+  const indices = labels.map((label) => numbersOf(label).flatMap((value, at) => (value > 0.5 ? at : [])));
+  return { ...targets, ...withClasses(classes, indices, severalLabels) };
 }

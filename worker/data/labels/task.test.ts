@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { mapLabels } from './class-labels.ts';
 import { evaluatedClasses, planTask, type Task, type TaskRequest } from './task.ts';
+import { mapLabels } from './testing/map-labels.ts';
 
 describe('the classes of a model that is evaluated', () => {
   const classesFor = (known: string[], ...found: string[]) =>
@@ -24,11 +24,18 @@ describe('labels for the classes 1, 2 and 3', () => {
   const names = ['1', '2', '3'];
   /** Plans a job, and returns its task and the class of each label. */
   function read(found: string[], job: Partial<TaskRequest> & { trained?: Task; saved?: Task }) {
-    const { classes, trained, saved, onlyEvaluates = false, ...more } = job;
+    const { classes, trained, saved, trainsHead = true, ...more } = job;
     const known = trained?.outputs ?? [];
-    const head = { ...trained, outputs: known, names: known, problemType: trained?.problemType, hasBias: true };
+    const head = {
+      ...trained,
+      outputs: known,
+      names: known,
+      problemType: trained?.problemType,
+      hasBias: true,
+      isOwn: false,
+    };
     const labels = { found, rows: new Map(found.map((label) => [label, 10])), declared: [], lists: [] };
-    const common = { labelColumn: 'label', isCut: false, onlyEvaluates };
+    const common = { labelColumn: 'label', isCut: false, trainsHead };
     const unstated = { problemType: undefined, listFormat: undefined, twins: undefined };
     const task = planTask({ ...common, ...unstated, labels, classes, head, where: 'column label', ...more }, saved);
     const source = { labels: found, classLists: more.labels ? [names] : [] };
@@ -46,8 +53,8 @@ describe('labels for the classes 1, 2 and 3', () => {
     ];
     const found = ['0', '1', '2'];
     const labels = { found, rows: new Map(found.map((label) => [label, 10])), declared: names, lists: [names] };
-    const head = { outputs: [], names: [], problemType: undefined, hasBias: true };
-    const common = { labelColumn: 'label', isCut: false, classes: names };
+    const head = { outputs: [], names: [], problemType: undefined, hasBias: true, isOwn: false };
+    const common = { labelColumn: 'label', isCut: false, trainsHead: true, classes: names };
     const unstated = { problemType: undefined, listFormat: undefined, twins: undefined, where: 'column label' };
     const { numericLabels } = planTask(
       { ...common, ...unstated, labels, head, unlistedLabels: plain.labels },
@@ -90,7 +97,7 @@ describe('labels for the classes 1, 2 and 3', () => {
   });
 
   it('are read as numericLabels says, whatever the record is, and are refused if they do not fit it', () => {
-    for (const job of [{ trained: onNames }, { trained: onNames, onlyEvaluates: true }, { saved: onNames }]) {
+    for (const job of [{ trained: onNames }, { trained: onNames, trainsHead: false }, { saved: onNames }]) {
       assert.deepEqual(read(['1', '2'], { ...job, numericLabels: 'indices' }).classOf, [1, 2]);
       assert.throws(() => read(names, { ...job, numericLabels: 'indices' }), /has '3', and not/);
     }
@@ -109,13 +116,13 @@ describe('labels for the classes 1, 2 and 3', () => {
     const title = 'classes' in given ? 'with classes' : 'without classes';
 
     it(`keep their meaning in an evaluation, a later stage and a resumed job, ${title}`, () => {
-      const jobsAfter = (task: Task) => [{ trained: task, onlyEvaluates: true }, { trained: task }, { saved: task }];
+      const jobsAfter = (task: Task) => [{ trained: task, trainsHead: false }, { trained: task }, { saved: task }];
       for (const job of jobsAfter(onNames)) assert.deepEqual(read(['1', '2'], { ...given, ...job }).classOf, [0, 1]);
       for (const job of jobsAfter(onIndices)) assert.deepEqual(read(['1', '2'], { ...given, ...job }).classOf, [1, 2]);
     });
 
     it(`are refused if they fit both meanings and nothing records one, until numericLabels is set, ${title}`, () => {
-      const evaluation = { trained: unrecorded, onlyEvaluates: true };
+      const evaluation = { trained: unrecorded, trainsHead: false };
       for (const after of [evaluation, { trained: unrecorded }, { saved: unrecorded, hasNewSources: true }]) {
         const job = { ...given, ...after };
         assert.throws(() => read(['1', '2'], job), bothLines);
@@ -126,8 +133,7 @@ describe('labels for the classes 1, 2 and 3', () => {
     });
 
     it(`are refused in an evaluation if they are written in the other way, ${title}`, () => {
-      const evaluate = (found: string[], trained: Task) => () =>
-        read(found, { ...given, trained, onlyEvaluates: true });
+      const evaluate = (found: string[], trained: Task) => () => read(found, { ...given, trained, trainsHead: false });
       assert.throws(
         evaluate(['0', '1', '2'], onNames),
         /has '0', and not \[ '1', '2', '3' \]; if the labels are indices, set numericLabels: indices$/,

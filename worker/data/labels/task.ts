@@ -1,23 +1,23 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../../format.ts';
-import type { NumericLabels, ScoreScale } from '../../program/pretrained.ts';
-import { areIndices, evaluationAdvice, indicesOf, isIndexBelow, noLabel, withoutNoLabel } from './class-labels.ts';
+import type { NumericLabels } from '../../program/pretrained.ts';
+import { areIndices, evaluationAdvice, isIndexBelow, withoutNoLabel } from './class-labels.ts';
 import { classesLine, classNamed, normalizedLabel, refuseAlikeClasses } from './class-names.ts';
+import { indicesOf, noLabel } from './label-lookup.ts';
 import { fitsHead, type Head, type Problem, type ReadingRequest, readLabels } from './label-readings.ts';
 import { isNumber, itemsOf, type Labels, maxClasses, withItemsOfLists } from './label-table.ts';
+import { planScaling, type Scaling, type Scored } from './score-scale.ts';
 
 /** What a classifier learns. */
-export interface Task extends Problem {
+export interface Task extends Problem, Scaling {
   /** The names of the model's outputs. */
   outputs: string[];
   /** How the rows name each output. Default: by the output's own name. */
   spellings?: string[] | undefined;
   numericLabels?: NumericLabels | undefined;
-  /** Set for a regression whose head learns standardized scores. */
-  scale?: ScoreScale | undefined;
-  /** Set if the base model's head has learned scores of another size. */
-  hasNewHead?: true | undefined;
+  /** Set if a release up to 0.9.0 has named the classes. It read the backslashes in a list such as `['a\'b']` as text. */
+  keepsEscapes?: true | undefined;
 }
 
 /** The task of a checkpoint. Those of earlier releases do not say how they read their labels. */
@@ -37,10 +37,13 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
   classes: string[] | undefined;
   /** The label of each training row as a number, or NaN. Default: no label is a number. */
   scores?: readonly Float32Array[];
-  /** `scale` is set if an earlier job has trained the head on standardized scores. */
-  head: Head & { hasBias: boolean; scale?: ScoreScale | undefined; numericLabels?: NumericLabels | undefined };
-  /** Whether the job trains no step, and so must keep the head. Default: false. */
-  onlyEvaluates?: boolean;
+  head: Head;
+  /** Whether the job trains on any source. Otherwise it must keep the head. */
+  trainsHead: boolean;
+  /** Whether the job continues from a checkpoint, and so has its head already. Default: false. */
+  isResumed?: boolean;
+  /** The outputs of the checkpoint's model. If they fit, a job whose task is decided anew keeps their names. */
+  savedOutputs?: string[] | undefined;
   /** Whether the sources differ from those for which the saved task was decided. Default: false. */
   hasNewSources?: boolean;
   /** Whether `maxRows` cuts any source of the training data. */
@@ -52,7 +55,7 @@ export interface TaskRequest extends Pick<ReadingRequest, 'problemType' | 'listF
  * @throws ProgramError if the labels have no reading, or several
  */
 export function planTask(request: TaskRequest, saved: SavedTask | undefined): Task {
-  const { labels, classes, head } = request;
+  const { labels, classes, head, savedOutputs = [] } = request;
   const hasNames = classes !== undefined || labels.declared.length > 0;
   const { scores = [] } = request;
   const areProbabilities = scores.every((ofSource) => ofSource.every((score) => score >= 0 && score <= 1));
@@ -68,25 +71,24 @@ export function planTask(request: TaskRequest, saved: SavedTask | undefined): Ta
   const problem = read();
   switch (problem.reading) {
     case 'score': {
-      const outputs = head.outputs.length === 1 ? head.outputs : [request.labelColumn];
+      const outputs = [head.outputs, savedOutputs].find(({ length }) => length === 1) ?? [request.labelColumn];
       const rows = () => scores.values().flatMap((ofSource) => ofSource.values().map((score): Scored => [[score], 1]));
-      return { ...problem, outputs, ...scaleOf(problem, rows, request) };
+      return { ...problem, outputs, ...scalingOf(problem, outputs, rows, request) };
     }
     case 'vector': {
       const items = itemsOf(labels.found[0]!);
       const fitsBase = head.outputs.length === items.length && head.problemType === problem.problemType;
       const rows = () => labels.rows.entries().map(([label, count]): Scored => [itemsOf(label).map(Number), count]);
-      return {
-        ...problem,
-        outputs: classes ?? (fitsBase ? head.outputs : indicesOf(items)),
-        ...scaleOf(problem, rows, request),
-      };
+      const ownOutputs = savedOutputs.length === items.length ? savedOutputs : indicesOf(items);
+      const outputs = classes ?? (fitsBase ? head.outputs : ownOutputs);
+      return { ...problem, outputs, ...scalingOf(problem, outputs, rows, request) };
     }
     case 'class':
     case 'set': {
       const items = withItemsOfLists(labels);
-      if (request.onlyEvaluates && head.names.length > 1) return evaluatedTask(problem, items, request);
-      const outputs = classes ?? classesOfLabels(items, request);
+      if (!request.trainsHead && head.names.length > 1) return evaluatedTask(problem, items, request);
+      const fitsSaved = savedOutputs.length > 1 && namesAll(savedOutputs, items.found);
+      const outputs = classes ?? (fitsSaved ? savedOutputs : classesOfLabels(items, request));
       const earlier = isDeepStrictEqual(outputs, head.names) ? head.numericLabels : undefined;
       return withNumericLabels({ ...problem, outputs }, numericLabelsOf(outputs, earlier, request));
     }
@@ -147,7 +149,7 @@ function evaluatedTask(problem: Problem, items: Labels, request: TaskRequest): T
   const { classes, head, where } = request;
   const known = request.numericLabels ?? head.numericLabels;
   const outputs = classes ?? head.names;
-  // This refuses labels with two meanings. What the labels only suggest is left to `mapLabels`, which warns of it.
+  // This refuses labels with two meanings. What the labels only suggest is left to `planMapping`, which warns of it.
   const decided = numericLabelsOf(outputs, known, request);
   if (known !== undefined && decided !== undefined) return { ...problem, outputs, numericLabels: known };
   return { ...problem, outputs: classes ?? evaluatedClasses(outputs, items, where) };
@@ -177,47 +179,15 @@ export function evaluatedClasses(
   throw new ProgramError('badData', `${problem}; ${evaluationAdvice(known, declared)}${asIndices}`);
 }
 
-/** The scores of a label, and its number of rows. */
-type Scored = [scores: number[], rows: number];
-
-/** A head starts near 0, and reaches scores of up to this size within an ordinary job. */
-const maxPlainScore = 10;
-
-/**
- * Returns the mean and the deviation of each output, if some scores are too large for a head to reach. A trained head
- * is kept only if it has learned scores of about the same size.
- * @throws ProgramError if the head has no bias to reach the mean with
- */
-function scaleOf(
+function scalingOf(
   { problemType }: Problem,
+  outputs: string[],
   rows: () => IteratorObject<Scored>,
-  { head, where, onlyEvaluates }: TaskRequest,
-): Pick<Task, 'scale' | 'hasNewHead'> {
-  if (onlyEvaluates) return {};
-  const isLarge = ([scores]: Scored) => scores.some((score) => Math.abs(score) > maxPlainScore);
-  if (problemType !== 'regression' || !rows().some(isLarge)) return head.scale ? { hasNewHead: true } : {};
-  const [[first]] = rows().take(1).toArray() as [Scored];
-  const total = rows().reduce((sum, [, count]) => sum + count, 0);
-  const meanOf = (valueOf: (scores: number[]) => number) =>
-    rows().reduce((sum, [scores, count]) => sum + count * valueOf(scores), 0) / total;
-  const means = first.map((_, at) => meanOf((scores) => scores[at]!));
-  const deviations = means.map((mean, at) => Math.sqrt(meanOf((scores) => (scores[at]! - mean) ** 2)) || 1);
-  // A label that is no number is refused later, with the name of its source.
-  if (!means.every(Number.isFinite)) return {};
-  const far = means
-    .find((mean, at) => !head.hasBias && Math.abs(mean) > maxPlainScore * deviations[at]!)
-    ?.toPrecision(4);
-  if (far !== undefined) {
-    const problem = `${where} has scores that vary little around ${Number(far)}, which a decoder's head cannot reach without a bias`;
-    throw new ProgramError('badData', `${problem}; subtract ${Number(far)} from them, and add it to the predictions`);
-  }
-  const scale = { means: head.hasBias ? means : means.map(() => 0), deviations };
-  const isWithinReach = (deviation: number, at: number) => {
-    const ratio = head.scale!.deviations[at]! / deviation;
-    const distance = Math.abs(head.scale!.means[at]! - scale.means[at]!) / deviation;
-    return Math.max(ratio, 1 / ratio, distance) <= maxPlainScore;
-  };
-  return head.scale && deviations.every(isWithinReach) ? { scale } : { scale, hasNewHead: true };
+  { head, where, trainsHead }: TaskRequest,
+): Scaling {
+  if (!trainsHead) return {};
+  if (problemType === 'regression') return planScaling(outputs, rows, head, where);
+  return head.scale ? { hasNewHead: true } : {};
 }
 
 /** Whether each label is the name of a class, or else each is the index of one. */
@@ -271,5 +241,29 @@ function classesOfLabels({ found, rows, declared, lists }: Labels, request: Task
       `to drop these rows, set ${classesLine(indices)}; to train them, set ${classesLine([noLabel, ...indices])}`,
     );
   }
-  return known.length > 0 && fitsHead(head, own, declared.length === 0) ? known : own;
+  if (known.length > 0 && fitsHead(head, own, declared.length === 0)) return known;
+  refuseLostHead(request, labelled, own, declared.length === 0);
+  return own;
+}
+
+/**
+ * Throws ProgramError if labels that do not fit a head of Hayate's share a name or an index with it. They may then be
+ * meant for that head, and a misspelled label must not discard what an earlier stage has learned.
+ * @param own the classes of a new head
+ */
+export function refuseLostHead(
+  { head, where, isResumed }: Pick<TaskRequest, 'head' | 'where' | 'isResumed'>,
+  labels: readonly string[],
+  own: readonly string[],
+  mayBeIndices: boolean,
+): void {
+  const { names: known } = head;
+  if (isResumed || !head.isOwn || known.length < 2 || head.problemType === 'regression') return;
+  const meanings = mayBeIndices ? [known, indicesOf(known)] : [known];
+  const [unknown] = meanings.map((names) => unknownLabels(names, labels)).sort((a, b) => a.length - b.length);
+  if (unknown!.length === labels.length) return;
+  const problem = `${where} has the classes ${textOf(own)}, but the model's trained head has ${textOf(known)}`;
+  const correction = unknown!.length > 0 ? `correct ${textOf(unknown)} and ` : '';
+  const advice = `to keep that head, ${correction}set ${classesLine(known)}; to train a new head, set ${classesLine(own)}`;
+  throw new ProgramError('badData', `${problem}; ${advice}`);
 }

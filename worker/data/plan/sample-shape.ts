@@ -4,8 +4,8 @@ import type { Corpus } from '../corpus/corpus.ts';
 import { chooseMaxDocuments, chooseSequenceLength, countSamples, planPairs } from '../corpus/packing.ts';
 import { hasPairs, requestOf, rowLengthsOf } from '../corpus/samples.ts';
 import { type Length, totalSteps } from '../epochs.ts';
-import type { DataPlan } from './data-plan.ts';
-import type { Split } from './split.ts';
+import type { KeptPlan, TextShape } from './data-plan.ts';
+import type { Part, Parts } from './parts.ts';
 
 /* Chooses how long the samples of a built-in program are, and how many rows they hold, if the user has not. */
 
@@ -22,22 +22,15 @@ export interface ShapeSettings {
   keepsOutliers?: boolean;
 }
 
-/** The rows of one source that belong to a split. */
-export interface Part {
-  corpus: Corpus;
-  includes: (row: number) => boolean;
-  weight: number | undefined;
-}
-
-type Decided<Keys extends keyof DataPlan> = { [Key in Keys]-?: Exclude<DataPlan[Key], undefined> };
-type Limits = Decided<'usualLength' | 'cutsRows' | 'sequenceLength'> & Pick<DataPlan, 'maxLength'>;
-export type SampleShape = Limits & Decided<'maxDocuments' | 'trainingDocuments'>;
+type Limits = Pick<TextShape, 'usualLength' | 'cutsRows' | 'sequenceLength' | 'maxLength'>;
+type SampleShape = Limits & Pick<TextShape, 'maxDocuments' | 'trainingDocuments'>;
+type Source = { corpus: Corpus };
 
 /** The usual lengths. Plain text has a lower one than other rows, as it can be cut anywhere. */
 export const usualLengths = { text: 1024, rows: 4096 };
 
 /** Returns the limits of the length, and the `sequenceLength` that the rows need without packing. */
-export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], kept: DataPlan): Limits {
+export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], kept: KeptPlan): Limits {
   const { sequenceLength: given, cutLength } = settings;
   if (given !== undefined) return { usualLength: given, cutsRows: true, sequenceLength: given };
   // Each side of a pair is a sequence of its own, so the sample may be twice as long as the context.
@@ -64,10 +57,10 @@ export function planLength(settings: ShapeSettings, corpora: readonly Corpus[], 
 export function planShape(
   { packing, length }: ShapeSettings,
   needed: Limits,
-  partsAt: (sequenceLength: number) => Record<Split, Part[]>,
-  kept: DataPlan & { hasSameRows: boolean },
+  partsAt: (sequenceLength: number) => Parts<Source>,
+  kept: KeptPlan & { hasSameRows: boolean },
 ): SampleShape {
-  const request = ({ corpus, includes }: Part, sequenceLength: number, maxDocuments?: number) =>
+  const request = ({ source: { corpus }, includes }: Part<Source>, sequenceLength: number, maxDocuments?: number) =>
     requestOf(corpus, { sequenceLength, maxDocuments, includes, neverCuts: !needed.cutsRows });
   const keepsLength =
     kept.sequenceLength !== undefined && (kept.hasSameRows || kept.sequenceLength >= needed.sequenceLength);
@@ -75,29 +68,33 @@ export function planShape(
   const { training, validation } = partsAt(sequenceLength);
   if (packing === false) return { ...needed, sequenceLength, maxDocuments: null, trainingDocuments: null };
 
-  const largest = training.reduce((most, part) => (tokensOf(part.corpus) > tokensOf(most.corpus) ? part : most));
+  const largest = training.reduce((most, part) =>
+    tokensOf(part.source.corpus) > tokensOf(most.source.corpus) ? part : most,
+  );
   // A sample of `dpo` is one pair.
-  const isOnePair = hasPairs(largest.corpus) && !largest.corpus.isScored;
+  const isOnePair = hasPairs(largest.source.corpus) && !largest.source.corpus.isScored;
   if (!keepsLength && !isOnePair) {
     const maxLength = Math.max(needed.usualLength, sequenceLength);
-    sequenceLength = chooseSequenceLength(largest.corpus, request(largest, sequenceLength), maxLength);
+    sequenceLength = chooseSequenceLength(largest.source.corpus, request(largest, sequenceLength), maxLength);
   }
   const chooseLimit = () => {
-    const limits = (hasPairs(largest.corpus) ? [...training, ...validation] : training).map((part) =>
+    const limits = (hasPairs(largest.source.corpus) ? [...training, ...validation] : training).map((part) =>
       isOnePair
-        ? planPairs(part.corpus, request(part, sequenceLength)).maxDocuments
-        : (chooseMaxDocuments(part.corpus, request(part, sequenceLength)) ?? Infinity),
+        ? planPairs(part.source.corpus, request(part, sequenceLength)).maxDocuments
+        : (chooseMaxDocuments(part.source.corpus, request(part, sequenceLength)) ?? Infinity),
     );
     if (Math.max(...limits) < Infinity) return Math.max(...limits);
-    return largest.corpus.isScored ? roomyLimit(largest.corpus, sequenceLength) : null;
+    return largest.source.corpus.isScored ? roomyLimit(largest.source.corpus, sequenceLength) : null;
   };
   const { maxDocuments = chooseLimit() } = kept.hasSameRows ? kept : {};
 
   // With plain text or weights, the number of steps does not follow from the rows.
-  const hasOnlyRows = training.every(({ corpus, weight }) => !corpus.formats.includes('text') && weight === undefined);
+  const hasOnlyRows = training.every(
+    ({ source: { corpus }, weight }) => !corpus.formats.includes('text') && weight === undefined,
+  );
   const mayLoosen = packing === undefined && hasOnlyRows && length !== undefined;
   const samplesWith = (limit: number) =>
-    training.reduce((sum, part) => sum + countSamples(part.corpus, request(part, sequenceLength, limit)), 0);
+    training.reduce((sum, part) => sum + countSamples(part.source.corpus, request(part, sequenceLength, limit)), 0);
   const loosen = () => (mayLoosen ? looserPacking(length, maxDocuments ?? sequenceLength, samplesWith) : undefined);
   const { trainingDocuments = loosen() ?? null } = kept.hasSameRows ? kept : {};
   return { ...needed, sequenceLength, maxDocuments, trainingDocuments };

@@ -38,6 +38,8 @@ export interface RowResult {
   index: number;
   place: Place;
   outcome: Outcome;
+  /** Identifies the row among those that the model has trained on. Set in an evaluation. */
+  hash?: number;
   /** How many times the validation counts the row. Set if the sources have weights. */
   weight?: number;
   /** Set for every row that may turn out to be among the worst. */

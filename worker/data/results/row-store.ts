@@ -39,6 +39,15 @@ interface StoredRow {
   result: string;
 }
 
+/** Says whether the model has trained on the row with this hash, or null if that is unknown. */
+type IsTrained = (hash: number) => boolean | null;
+
+const groupNames = new Map([
+  [false, 'new rows'],
+  [null, 'other rows'],
+  [true, 'trained rows'],
+]);
+
 const chunkCharacters = 256 << 10;
 const newline = 0x0a;
 /** More than merging a row's parts can add to the length of its numbers. */
@@ -56,11 +65,18 @@ export class RowStore implements Disposable {
   readonly #unfinished = new Map<number, Uint8Array>();
   readonly #overall = new RowMetrics();
   readonly #sources = new Map<number, { name: string; metrics: RowMetrics }>();
+  readonly #isTrained: IsTrained | undefined;
+  /** The rows of an evaluation, by whether the model has trained on them. */
+  readonly #groups = new Map<boolean | null, { count: number; metrics: RowMetrics }>();
+  #lastSource = 1;
+  #lastRowId: number | bigint = 0;
   #maxBytes = 0;
   /** A full disk loses the rows, but neither their metrics nor the job. Reading the rows throws this error. */
   #failure: unknown;
 
-  constructor(step: number) {
+  /** @param isTrained set for an evaluation */
+  constructor(step: number, isTrained?: IsTrained) {
+    this.#isTrained = isTrained;
     this.step = step;
     this.#database.exec(schema);
     this.#insert = this.#database.prepare(insertion);
@@ -75,31 +91,69 @@ export class RowStore implements Disposable {
   }
 
   #addLine(line: string): void {
-    const { source, sourceName, index, outcome, weight, texts } = JSON.parse(line) as RowResult;
+    const result = JSON.parse(line) as RowResult;
+    const { source, sourceName, outcome, hash } = result;
     this.#overall.add(outcome);
     if (sourceName !== undefined && !this.#sources.has(source))
       this.#sources.set(source, { name: sourceName, metrics: new RowMetrics() });
     this.#sources.get(source)?.metrics.add(outcome);
+    this.#lastSource = Math.max(this.#lastSource, source);
     this.#maxBytes += Buffer.byteLength(line) + maxGrowthBytes;
-    if (this.#failure !== undefined) return;
+    const isFirstPart = this.#store(result, line);
+    const isTrained = this.#isTrained?.(hash!);
+    if (isTrained === undefined) return;
+    if (!this.#groups.has(isTrained)) this.#groups.set(isTrained, { count: 0, metrics: new RowMetrics() });
+    const group = this.#groups.get(isTrained)!;
+    group.count += Number(isFirstPart);
+    group.metrics.add(outcome);
+  }
+
+  /** Returns false if the result has been merged with another part of its row. */
+  #store({ source, index, outcome, weight, texts }: RowResult, line: string): boolean {
+    if (this.#failure !== undefined) return true;
     const tokens = outcome.kind === 'tokens' ? outcome.tokens : 1;
     const weightSum = weight === undefined ? null : weight * tokens;
     const shown = texts === undefined ? null : JSON.stringify(texts);
     try {
-      this.#insert.run(source, index, tokens, outcome.loss * tokens, weightSum, shown, line);
+      const before = this.#lastRowId;
+      this.#lastRowId = this.#insert.run(
+        source,
+        index,
+        tokens,
+        outcome.loss * tokens,
+        weightSum,
+        shown,
+        line,
+      ).lastInsertRowid;
+      return this.#lastRowId !== before;
     } catch (error) {
       this.#failure = error;
+      return true;
     }
   }
 
-  /** The metrics of each source. Empty unless the job has several. */
+  /** The numbers of an evaluation's rows. */
+  get counts(): Record<'scored' | 'trained', number> {
+    const scored = this.#groups.values().reduce((sum, { count }) => sum + count, 0);
+    return { scored, trained: this.#groups.get(true)?.count ?? 0 };
+  }
+
+  /**
+   * The metrics of each source, if the job has several. If an evaluation has both new and trained rows, these follow as
+   * two more sources.
+   */
   get sources(): SourceMetrics[] {
     const all = Array.from(this.#sources, ([source, { name, metrics }]) => ({
       source,
       name,
       metrics: metrics.metrics,
     }));
-    return all.sort((a, b) => a.source - b.source);
+    const groups = Array.from(this.#groups.size > 1 ? this.#groups : [], ([isTrained, { metrics }]) => ({
+      source: this.#lastSource + (isTrained ? 2 : 1),
+      name: groupNames.get(isTrained)!,
+      metrics: metrics.metrics,
+    }));
+    return [...all, ...groups].sort((a, b) => a.source - b.source);
   }
 
   summary(): RowSummary {
@@ -111,10 +165,11 @@ export class RowStore implements Disposable {
   /** The file that users read: a line of JSON for each row, in the order of the data, and without its texts. */
   content(): Content {
     const rows = () => this.#select('ORDER BY source, position');
+    const isTrained = this.#isTrained;
     function* chunks() {
       let text = '';
-      for (const { source, place, outcome, weight } of rows()) {
-        text += `${JSON.stringify({ source, ...place, ...outcome, kind: undefined, weight })}\n`;
+      for (const { source, place, outcome, weight, hash } of rows()) {
+        text += `${JSON.stringify({ source, ...place, ...outcome, kind: undefined, weight, trained: isTrained?.(hash!) })}\n`;
         if (text.length < chunkCharacters) continue;
         yield Buffer.from(text);
         text = '';

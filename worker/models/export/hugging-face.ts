@@ -3,7 +3,7 @@ import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { lossySettingsOf } from '../../checkpoint/history.ts';
-import { withTrainedData } from '../../data/plan/evaluated-rows.ts';
+import { withTrainedData } from '../../data/plan/trained-data.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { referenceName } from '../../graph/weight-names.ts';
@@ -192,6 +192,7 @@ function withLineage(config: PretrainedInfo['config'], given: Lineage, { history
     ...given,
     lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained),
     trainedData: withTrainedData(lineageOf(config).trainedData, digests, history?.lowestTrainedHash),
+    jobUid: history?.lowestTrainedHash === undefined ? undefined : history.jobUid,
     numericLabels: identity?.dataPlan?.task?.numericLabels,
     lossySettings: lossySettings.size === 0 ? undefined : [...lossySettings].sort(),
   };

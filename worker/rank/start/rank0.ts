@@ -39,6 +39,7 @@ export function localRank0(attempt: Attempt): Rank0 {
     dataPlan: () => failure.race(dataPlan.promise),
     beginDataPlan,
     offerDataPlan: async (plan) => dataPlan.resolve(plan),
+    acceptsDataAsBefore: async () => ((await failure.race(resumedLayout(attempt))) ? 'yes' : undefined),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
   };
 }
@@ -94,6 +95,7 @@ export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
     dataPlan,
     beginDataPlan: async () => `{ "decided": ${await dataPlan()} }`,
     offerDataPlan: async () => undefined,
+    acceptsDataAsBefore: async () => 'yes',
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }

@@ -6,11 +6,16 @@ import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { earlierJob } from '../../checkpoint/jobs.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import { overlapProblem } from '../../data/content-split.ts';
+import { judgeOf } from '../../data/plan/trained-rows.ts';
 import { lineageOf } from '../../program/pretrained.ts';
 import type { Context } from '../context.ts';
 import { lowestSeenHash, untrainedBestModel } from './evaluated-model.ts';
 import { jobStorage } from './job-storage.ts';
+import type { PrivateResults } from './private-results.ts';
 import { checkpointDirectory, type Restored } from './restore.ts';
+import { earlierRows, recordRows } from './trained-rows.ts';
+
+type ReviewContext = Context & { privateResults: PrivateResults; telemetry: { warn: (warning: Warning) => void } };
 
 /**
  * Runs on rank 0 before the first step. Tells the user what earlier jobs, stages and attempts mean for this attempt.
@@ -18,7 +23,7 @@ import { checkpointDirectory, type Restored } from './restore.ts';
  * @throws StorageError
  */
 export async function reviewEarlierWork(
-  context: Context,
+  context: ReviewContext,
   built: IdentifiedBuild,
   restored: Restored,
   bestReset: string | undefined,
@@ -30,7 +35,7 @@ export async function reviewEarlierWork(
   const source = built.model?.pretrained?.source;
   const untrained = await untrainedBestModel(source, checkpointDirectory(context), jobStorage(context)).catch(() => []);
   const kept = bestReset === undefined ? [] : [await keepEarlierBest(context, restored, bestReset)];
-  return [...unfinished, ...untrained, ...kept, ...validationOverlap(built, restored)];
+  return [...unfinished, ...untrained, ...kept, ...(await reviewTrainedRows(context, built, restored))];
 }
 
 /**
@@ -70,17 +75,30 @@ async function keepEarlierBest(context: Context, { otherJob }: Restored, change:
   return { reason: 'BestModelReset', message };
 }
 
-function validationOverlap({ split, model, identity }: IdentifiedBuild, { history }: Restored): Warning[] {
-  if (split === undefined) return [];
+/** A job that trains records its rows, and an evaluation gets to know those of its model. */
+async function reviewTrainedRows(
+  context: ReviewContext,
+  { split, model, identity }: IdentifiedBuild,
+  restored: Restored,
+): Promise<Warning[]> {
+  if (split?.rows === undefined) return [];
   const lineage = lineageOf(model?.pretrained?.config ?? {});
-  const { evaluated, contentDigests = [] } = identity.dataPlan ?? {};
-  const digests = contentDigests.filter((_, source) => evaluated?.uses[source] === 'heldOut');
-  // A stage often trains on the rows of an earlier one in another form, such as pairs made from chats. It therefore
-  // assumes that any source is known. An evaluation goes by the model's record, as it does to choose its rows.
-  const ofEarlierStages =
-    evaluated === undefined
-      ? (lineage.lowestTrainedHash ?? 1)
-      : lowestSeenHash(lineage, { digests, validatedHashes: split.validatedHashes });
-  const message = overlapProblem(split, Math.min(history?.lowestTrainedHash ?? 1, ofEarlierStages));
-  return message === undefined ? [] : [{ reason: 'ValidationOverlap', message }];
+  const earlier = await earlierRows(context, restored, lineage);
+  const overlapAfter = (lowestHashOfStages: number): Warning[] => {
+    const message = overlapProblem(split, Math.min(restored.history?.lowestTrainedHash ?? 1, lowestHashOfStages));
+    return message === undefined ? [] : [{ reason: 'ValidationOverlap', message }];
+  };
+  if (!onlyEvaluates(context.config)) {
+    await recordRows(context, earlier, split.rows);
+    // A stage often trains on the rows of an earlier one in another form, such as pairs made from chats. It therefore
+    // assumes that any source is known.
+    return overlapAfter(lineage.lowestTrainedHash ?? 1);
+  }
+  const judge = judgeOf(earlier, split.rows.folders);
+  const { sources = [], contentDigests: digests = [] } = identity.dataPlan ?? {};
+  // Without hashes, the model's record of its sources still tells whether the held-out rows are new.
+  const goesByRecord = judge.doubt !== undefined && sources.some(({ use }) => use === 'heldOut');
+  const doubt = goesByRecord ? undefined : judge.doubt;
+  context.privateResults.judgeRows({ ...judge, doubt }, (warning) => context.telemetry.warn(warning));
+  return goesByRecord ? overlapAfter(lowestSeenHash(lineage, { digests, validatedHashes: split.validatedHashes })) : [];
 }

@@ -1,6 +1,8 @@
+import type { Warning } from '@hayate/crds/warnings.ts';
 import type { FinalReport } from '@hayate/crds/worker-report.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { privatePageName, rowResultsName } from '../../checkpoint/job-directory.ts';
+import { type RowJudge, trainedRowsProblem } from '../../data/plan/trained-rows.ts';
 import { RowStore, type SourceMetrics } from '../../data/results/row-store.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import type { Storage } from '../../io/storage/storage.ts';
@@ -22,11 +24,20 @@ interface FinishedJob extends Pick<PageOptions, 'referenced'> {
 export class PrivateResults implements Disposable {
   /** The rows of the latest validation. */
   #rows: RowStore | undefined;
+  #evaluation: { judge: RowJudge; warn: (warning: Warning) => void } | undefined;
+
+  /**
+   * Lets an evaluation tell the rows that its model has trained on from the new ones.
+   * @param warn called with the final results, if some of their rows were trained or may have been
+   */
+  judgeRows(judge: RowJudge, warn: (warning: Warning) => void): void {
+    this.#evaluation = { judge, warn };
+  }
 
   addRows(rank: number, { step, lines }: RowResults): void {
     if (this.#rows?.step !== step) {
       this[Symbol.dispose]();
-      this.#rows = new RowStore(step);
+      this.#rows = new RowStore(step, this.#evaluation?.judge.isTrained);
     }
     this.#rows.add(rank, lines);
   }
@@ -43,6 +54,8 @@ export class PrivateResults implements Disposable {
     storage: Storage,
   ): Promise<PrivateFiles> {
     const rows = this.#rows;
+    const problem = rows && this.#evaluation && trainedRowsProblem(rows.counts, this.#evaluation.judge);
+    if (problem !== undefined) this.#evaluation!.warn({ reason: 'ValidationOverlap', message: problem });
     if (hasPublicPage && rows === undefined && !history.predictions?.completions?.length) return {};
     const privatePage = joinLocation(directory, privatePageName);
     const rowResults = joinLocation(directory, rowResultsName);

@@ -287,6 +287,7 @@ export function historyOf(run: Run, { job, training, communication }: WorkerConf
   const { program } = training;
   return {
     job: job.name,
+    jobUid: job.uid,
     ...(run.firstJobUid !== undefined && { firstJobUid: run.firstJobUid }),
     program: program.builtin ?? program.module ?? '',
     workers: run.worldSize,
