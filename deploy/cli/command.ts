@@ -141,7 +141,8 @@ function defineCommands(program: Command) {
       'job.yaml --data test.jsonl',
       "Score a finished job's model on new data",
       'Runs a copy of each fine-tuning job, with steps: 0, model: job:NAME and the name NAME-eval. It scores every row ' +
-        "of --data, which it reads with the job's format and columns. Without --data, it scores the job's validation data.",
+        "of --data, which it reads with the job's format and columns. Without --data, it scores the job's validation data. " +
+        'If the model has trained on some of the rows, it warns, and reports them apart from the new ones.',
       'Repeat any --set that the job was trained with. On a cluster, the name gets a random suffix, and --data must ' +
         "be a URL or an absolute path on the pods' volumes.",
       trainingExitStatus,
@@ -283,6 +284,11 @@ function defineCommands(program: Command) {
           'cluster; with --context or --namespace, only for the job on the cluster',
       )
       .option('--output <dir>', 'parent of the directory', string, '.')
+      .addOption(
+        new Option('--run <dir>', 'copy those of this local run, to NAME-results-RUN')
+          .argParser(string)
+          .conflicts(['context', 'namespace']),
+      )
       .addOption(context)
       .addOption(namespace),
     explain: command(

@@ -64,6 +64,15 @@ describe('hayate results', () => {
       assert.ok(existsSync(earlier));
     });
 
+    it('reaches an earlier evaluation of the same name, with the command that it prints', async () => {
+      for (const hours of [1, 2]) addRun(hours, { steps: 0, privatePage: put(`own-${hours}/report.html`, `${hours}`) });
+      await fetch();
+      const run = /results job --run (\S+)/.exec(notices)![1]!;
+      await fetchResults({ source: 'job', output: '.', run }, terminal(), signal, { KUBECONFIG: root });
+      const reportIn = (folder: string) => readFileSync(join(root, folder, 'report.html'), 'utf8');
+      assert.deepEqual([reportIn('job-results'), reportIn('job-results-run-1')], ['2', '1']);
+    });
+
     /** Adds a run that began `hours` after the first. Only a run that has succeeded has a final report. */
     function addRun(hours: number, report?: object): void {
       const work = `.hayate/runs/run-${hours}/work`;
@@ -75,7 +84,7 @@ describe('hayate results', () => {
       lutimesSync(link, began, began);
       if (report !== undefined) put(`${work}/.uid/u/reports/0.json`, JSON.stringify(report));
     }
-    const reportWith = (page: string) => ({ steps: 0, privatePage: put(`${page}/report.html`, page) });
+    const reportWith = (page: string) => ({ steps: 1, privatePage: put(`${page}/report.html`, page) });
     const copiedPage = () => readFileSync(join(root, 'job-results/report.html'), 'utf8');
 
     it('takes the latest run that has succeeded, and says so if that is not the latest run', async () => {

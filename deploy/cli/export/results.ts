@@ -1,11 +1,11 @@
-import { dirname, join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import type { RemoteFiles } from '@hayate/worker/inspect/model.ts';
 import { copyResults, storedFiles } from '@hayate/worker/inspect/results.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
-import { displayPath } from '../format.ts';
+import { displayPath, shellQuote } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { clusterJob } from './cluster-job.ts';
 import { jobInRun, runsOf } from './find.ts';
@@ -25,7 +25,8 @@ export async function fetchResults(
   const { source: name, output } = request;
   if (/[./]/.test(name)) throw new CommandError('BadInput', `${name} is not the name of a job; pass its metadata.name`);
   if (/^\w+:\/\//.test(output)) throw new CommandError('BadInput', `--output is ${output}, but it must be a path`);
-  const target = resolve(terminal.cwd, output, `${name}-results`);
+  const folder = request.run === undefined ? `${name}-results` : `${name}-results-${basename(resolve(request.run))}`;
+  const target = resolve(terminal.cwd, output, folder);
   for await (const { directory, files } of locate(request, { command: 'results', terminal, signal, env })) {
     const copied = await unlessAborted(copyResults(directory, files, target), signal);
     if (copied.length === 0) throw noResults(name, `${directory} has no report`);
@@ -46,6 +47,8 @@ async function* locate(
 ): AsyncGenerator<{ directory: string; files: RemoteFiles }> {
   const { source: name, context, namespace } = request;
   const { cwd } = lookup.terminal;
+  if (request.run !== undefined)
+    return yield { directory: directoryInRun(name, resolve(cwd, request.run), cwd), files: storedFiles };
   const runs = (context ?? namespace) === undefined ? runsOf(name, join(cwd, defaultDirectory)) : [];
   if (runs.length > 0) return yield { directory: await localDirectory(name, runs, lookup), files: storedFiles };
   for await (const stored of clusterJob(request, undefined, lookup)) {
@@ -53,6 +56,19 @@ async function* locate(
     else yield { directory: jobDirectoryOf(stored.job), files: filesOnVolume(stored.run) };
   }
 }
+
+/** @throws CommandError if the job has no results in that run */
+function directoryInRun(name: string, run: string, cwd: string): string {
+  if (!runsOf(name, run).includes(run)) {
+    const advice = `name a directory in ${join(defaultDirectory, 'runs')}, or leave out --run`;
+    throw new CommandError('BadInput', `--run ${displayPath(run, cwd)} has no job ${name}; ${advice}`);
+  }
+  const page = jobInRun(name, run).report?.privatePage;
+  if (page === undefined) throw noResults(name, `the run ${displayPath(run, cwd)} has written none`);
+  return dirname(page);
+}
+
+const maxListedRuns = 5;
 
 /**
  * Returns the job's own directory in the latest run in which it has succeeded.
@@ -77,5 +93,11 @@ async function localDirectory(name: string, runs: readonly string[], lookup: Loo
     terminal.writeError(
       `${name}: warning: ${unsuccessful}, so these are the results of the earlier run ${chosenRun}\n`,
     );
+  // All evaluations of a job have one name, although they score different data or models.
+  const others = jobs.filter((job) => job !== chosen && job.hasOnlyEvaluated && job.report?.privatePage !== undefined);
+  for (const { run } of others.slice(0, maxListedRuns)) {
+    const command = `npx hayate results ${name} --run ${shellQuote(displayPath(run, terminal.cwd))}`;
+    terminal.writeError(`${name}: for an earlier evaluation: ${command}\n`);
+  }
   return dirname(page);
 }
