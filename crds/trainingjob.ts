@@ -292,6 +292,16 @@ const decimals = {
     ),
   epoch: decimal.optional().describe('The epochs that are done, such as 1.5. Set if the job sets training.epochs.'),
   stepSeconds: decimal.optional().describe("Mean time of rank 0's last 20 steps, without validation and checkpoints."),
+  passSeconds: decimal
+    .optional()
+    .describe(
+      "The longest of rank 0's last 100 forward and backward passes, or the predicted time of a pass if that is longer. Each limit that detects a hang is at least three times as long.",
+    ),
+  checkpointIntervalSeconds: decimal
+    .optional()
+    .describe(
+      'The training time between checkpoints: the shortest of checkpoint.everySeconds, the time of checkpoint.everySteps, and the interval that the job has derived from its lost workers. A checkpoint waits for the end of a step.',
+    ),
   remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
   firstStepSeconds: decimal.optional().describe("Elapsed time of the attempt's first step, while it runs."),
   validationSeconds: decimal.optional().describe('Elapsed time of a validation with its completions, while it runs.'),

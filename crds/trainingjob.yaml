@@ -1257,6 +1257,14 @@ spec:
                       type: string
                       description: Mean time of rank 0's last 20 steps, without validation and checkpoints.
                       maxLength: 32
+                    passSeconds:
+                      type: string
+                      description: The longest of rank 0's last 100 forward and backward passes, or the predicted time of a pass if that is longer. Each limit that detects a hang is at least three times as long.
+                      maxLength: 32
+                    checkpointIntervalSeconds:
+                      type: string
+                      description: "The training time between checkpoints: the shortest of checkpoint.everySeconds, the time of checkpoint.everySteps, and the interval that the job has derived from its lost workers. A checkpoint waits for the end of a step."
+                      maxLength: 32
                     remainingSeconds:
                       type: string
                       description: Estimated time until the last step.

@@ -122,6 +122,10 @@ export const workerReport = z.object({
   modelFlopsUtilization: z.number().optional(),
   gradientNorm: z.number().optional(),
   stepSeconds: z.number().optional(),
+  /** The longest pass, as predicted or as recently measured. A limit that detects a hang is at least three of them. */
+  passSeconds: z.number().optional(),
+  /** The time between checkpoints, from the job's settings and its lost workers. */
+  checkpointIntervalSeconds: z.number().optional(),
   remainingSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   straggler: straggler.optional(),

@@ -83,10 +83,11 @@ async function measureSoak(site: Site, seeds: number[], minutes: number, report:
   // One seed at a time: the restarts of three saturate two cores, and no job then trains between its faults.
   for (const seed of seeds) {
     for (const outcome of await soak(site, seed, minutes, reference)) {
-      const { faults, attempts, goodput, stepsAtFaults, backoffSeconds, loss, weightsDigest } = outcome;
+      const { faults, attempts, goodput, stepsAtFaults, secondsByState, backoffSeconds, loss, weightsDigest } = outcome;
       const progress = {
         goodput: Number(goodput.toFixed(2)),
         stepsAtFaults: stepsAtFaults.join(' '),
+        ...secondsByState,
         backoffSeconds: Math.round(backoffSeconds),
       };
       report(outcome, { faults, attempts, ...progress, loss, weightsDigest });

@@ -8,6 +8,7 @@ import { removeOrphans } from './shard-files.ts';
 /*
  * Layout of <checkpoint.directory>/<job UID>/:
  *   job.json                       identifies the job, for users and for resumeFrom
+ *   losses.json                    how often lost workers have cost the job work (losses.ts), until it has finished
  *   frozen-<digest>.safetensors    frozen weights not found in the base model's files; shared by all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
  *   tokens/<id>/                   a text dataset's encrypted tokens (rank/start/tokens.ts), until the job succeeds
@@ -15,6 +16,7 @@ import { removeOrphans } from './shard-files.ts';
  *   report.html                    the report with the sample completions and the worst rows, which quote the data
  *   rows.jsonl                     the result of each row in the last validation
  *   <attempt>/step-N.safetensors   checkpoints
+ *   <attempt>/step-N.extra         if present, checkpoint N was saved only because the job has lost workers
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/best.keep            if present, later attempts do not remove best.safetensors
  *   <attempt>/result.json          the result of a finished run
@@ -38,6 +40,8 @@ export interface CheckpointFile {
   path: string;
   attempt: number;
   step: number;
+  /** Set if the job's settings have not asked for this checkpoint. See losses.ts. */
+  isExtra?: boolean;
 }
 
 export function jobDirectory({ directory, jobUid }: JobLocation): string {
@@ -49,6 +53,7 @@ export function attemptDirectory(location: AttemptLocation): string {
 }
 
 export const jobFileName = 'job.json';
+export const lossesName = 'losses.json';
 export const privatePageName = 'report.html';
 export const rowResultsName = 'rows.jsonl';
 export const resultName = 'result.json';
@@ -57,6 +62,11 @@ export const keptBestName = 'best.keep';
 
 export function checkpointName(step: number): string {
   return `step-${step}.safetensors`;
+}
+
+/** An empty file marks an extra checkpoint, so that the checkpoint itself is like any other to all its readers. */
+export function extraMarkerName(step: number): string {
+  return `step-${step}.extra`;
 }
 
 export async function listAttempts(location: JobLocation, storage: Storage): Promise<number[]> {
@@ -69,9 +79,12 @@ export async function listCheckpoints(location: JobLocation, storage: Storage): 
   const found: CheckpointFile[] = [];
   for (const attempt of await listAttempts(location, storage)) {
     const attemptPath = attemptDirectory({ ...location, attempt });
-    for (const name of await listDirectory(attemptPath, storage)) {
+    const names = new Set(await listDirectory(attemptPath, storage));
+    for (const name of names) {
       const step = /^step-(0|[1-9]\d{0,14})\.safetensors$/.exec(name)?.[1];
-      if (step !== undefined) found.push({ path: joinLocation(attemptPath, name), attempt, step: Number(step) });
+      if (step === undefined) continue;
+      const file = { path: joinLocation(attemptPath, name), attempt, step: Number(step) };
+      found.push(names.has(extraMarkerName(file.step)) ? { ...file, isExtra: true } : file);
     }
   }
   return found;

@@ -38,7 +38,9 @@ export interface StorageNeeds {
   keep: number;
   /** The result of {@link expectedCheckpoints}. */
   periodicCheckpoints: number;
+  /** The regular checkpoints that are stored. */
   storedCheckpoints: number;
+  hasStoredExtra?: boolean;
   hasStoredBest: boolean;
 }
 
@@ -58,19 +60,9 @@ export function expectedCheckpoints(
 /** Stops add an unknown number of checkpoints, so a job is assumed to write at least this many. */
 const minCheckpoints = 3;
 
-/**
- * Checks the free space of `directory` before training. Returns a warning if the job will run out of space later.
- * @throws StorageError if there is no room for the next checkpoint
- */
-export function checkFreeSpace(directory: string, freeBytes: number, needs: StorageNeeds): Warning | undefined {
+/** Returns the most space that the job will need beyond what it has stored, and the terms of that sum. */
+function spaceNeeded(needs: StorageNeeds) {
   const { checkpointBytes, frozenBytes, bestBytes, exportBytes, keep } = needs;
-  const free = `${formatBytes(freeBytes)} are free`;
-  if (freeBytes < checkpointBytes + frozenBytes) {
-    const details = `${free} and a checkpoint takes ${formatBytes(checkpointBytes + frozenBytes)}`;
-    const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
-    throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
-  }
-
   const written = Math.max(needs.periodicCheckpoints, minCheckpoints);
   const kept = Math.min(keep, written);
   // A new checkpoint is written before the oldest one is deleted. The export comes last, when no checkpoint is written.
@@ -78,7 +70,30 @@ export function checkFreeSpace(directory: string, freeBytes: number, needs: Stor
   const allExportBytes = (bestBytes > 0 ? 2 : 1) * exportBytes;
   const peakBytes = frozenBytes + kept * checkpointBytes + bestBytes + Math.max(replacementBytes, allExportBytes);
   const storedBytes = Math.min(needs.storedCheckpoints, kept) * checkpointBytes + (needs.hasStoredBest ? bestBytes : 0);
-  const neededBytes = peakBytes - storedBytes;
+  return { neededBytes: peakBytes - storedBytes, kept, replacementBytes, allExportBytes, storedBytes };
+}
+
+/** Whether an extra checkpoint fits, and leaves room for the next regular one and for all else that the job writes. */
+export function hasRoomForExtra(freeBytes: number, needs: StorageNeeds): boolean {
+  const { checkpointBytes, frozenBytes, hasStoredExtra } = needs;
+  const addedBytes = hasStoredExtra ? 0 : checkpointBytes;
+  return freeBytes - addedBytes >= Math.max(spaceNeeded(needs).neededBytes, frozenBytes + checkpointBytes);
+}
+
+/**
+ * Checks the free space of `directory` before training. Returns a warning if the job will run out of space later.
+ * @throws StorageError if there is no room for the next checkpoint
+ */
+export function checkFreeSpace(directory: string, freeBytes: number, needs: StorageNeeds): Warning | undefined {
+  const { checkpointBytes, frozenBytes, bestBytes, keep } = needs;
+  const free = `${formatBytes(freeBytes)} are free`;
+  if (freeBytes < checkpointBytes + frozenBytes) {
+    const details = `${free} and a checkpoint takes ${formatBytes(checkpointBytes + frozenBytes)}`;
+    const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
+    throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
+  }
+
+  const { neededBytes, kept, replacementBytes, allExportBytes, storedBytes } = spaceNeeded(needs);
   if (freeBytes >= neededBytes) return undefined;
 
   const parts = [

@@ -81,14 +81,15 @@ export const probeName = 'probe';
 const concurrentRemovals = 16;
 
 /**
- * Removes the shard files that no index file refers to. Such files are left by removed checkpoints, replaced best
- * models and interrupted saves. No rank may write shards to `directory` during the call.
+ * Removes the shard files that no index file refers to, and the markers of extra checkpoints that do not exist. Such
+ * files are left by removed checkpoints, replaced best models and interrupted saves. No rank may write shards to
+ * `directory` during the call.
  */
 export async function removeOrphans(directory: string, storage: Storage): Promise<void> {
   const names = new Set(await storage.list(directory));
   const orphans = new Set(
     [...names].filter((name) => {
-      const stem = shardFilePattern.exec(name)?.[1];
+      const stem = (shardFilePattern.exec(name) ?? /^(step-\d+)\.extra$/.exec(name))?.[1];
       // If a step's index file exists, keep all shard files of that step. An attempt saves each step only once, so none
       // of these files can be left over from an earlier save.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));

@@ -6,6 +6,7 @@ import {
   attemptDirectory,
   type CheckpointFile,
   checkpointName,
+  extraMarkerName,
   listAttempts,
   listCheckpoints,
   resultName,
@@ -23,6 +24,8 @@ export interface WriteOptions extends AttemptLocation {
   later?: ReadonlySet<number>;
   /** Files that were corrupt when this attempt started. They do not count towards `keep`. */
   unusable?: ReadonlySet<string>;
+  /** Whether the job's settings have not asked for this checkpoint. It does not count towards `keep`. */
+  isExtra?: boolean;
   storage: Storage;
 }
 
@@ -36,7 +39,10 @@ export async function writeCheckpoint(step: number, content: Content, options: W
   const attemptPath = attemptDirectory(options);
   const file = joinLocation(attemptPath, checkpointName(step));
   await throwIfFenced(options, later, storage);
-  await storage.write(file, content).catch(failedTo(`write the checkpoint of step ${step}`, attemptPath));
+  const fail = failedTo(`write the checkpoint of step ${step}`, attemptPath);
+  // The marker comes first, so that a crash cannot leave an extra checkpoint that would displace a regular one.
+  if (options.isExtra) await storage.write(joinLocation(attemptPath, extraMarkerName(step)), []).catch(fail);
+  await storage.write(file, content).catch(fail);
   // The checkpoint is already saved. Ignore errors in deleting old checkpoints, since leftovers only waste space.
   await prune({ ...options, step }).catch(() => {});
   return file;
@@ -44,8 +50,9 @@ export async function writeCheckpoint(step: number, content: Content, options: W
 
 /**
  * Returns the checkpoint files to delete after a write. The newest `keep` usable files stay, ordered by attempt and
- * then by step. Files with a higher step than `written` are neither deleted nor counted toward `keep`. They are corrupt
- * or come from a stale worker, so they must not displace good checkpoints.
+ * then by step. An extra checkpoint does not count toward `keep`, and stays only while it is the newest of all. Files
+ * with a higher step than `written` are neither deleted nor counted toward `keep`. They are corrupt or come from a
+ * stale worker, so they must not displace good checkpoints.
  */
 export function superseded(
   files: readonly CheckpointFile[],
@@ -56,7 +63,9 @@ export function superseded(
   const past = files.filter(({ attempt, step }) => attempt <= written.attempt && step <= written.step);
   const isWritten = ({ attempt, step }: CheckpointFile) => attempt === written.attempt && step === written.step;
   const good = past.filter((file) => isWritten(file) || !unusable.has(file.path));
-  const kept = new Set(good.sort((a, b) => b.attempt - a.attempt || b.step - a.step).slice(0, keep));
+  const newestFirst = good.toSorted((a, b) => b.attempt - a.attempt || b.step - a.step);
+  const regular = newestFirst.filter(({ isExtra }) => !isExtra);
+  const kept = new Set([newestFirst[0], ...regular.slice(0, keep)]);
   return past.filter((file) => !kept.has(file));
 }
 

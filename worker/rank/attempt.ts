@@ -95,6 +95,9 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     ...(config.rank === 0 && { onProgress: (progress) => telemetry.saving(progress) }),
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
+    onSkipped: (step, problem) => {
+      if (config.rank === 0) log.warn(`skipped the extra checkpoint of step ${step}: ${problem}`);
+    },
   });
   // Finish pending writes before the next attempt starts. The next attempt overwrites the state that is being saved,
   // and takes over the directory. First stop exchanging shards with other ranks, so that no write waits for a lost

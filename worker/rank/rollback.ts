@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { inspectBestModel } from '../checkpoint/best.ts';
 import { attemptDirectory, listAttempts, listCheckpoints } from '../checkpoint/job-directory.ts';
+import { readLosses, storeLosses, withAttemptClosed } from '../checkpoint/losses.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { byteChunks } from '../checkpoint/state-buffer.ts';
 import { formatAddress } from '../communication/transport/connector.ts';
@@ -80,6 +81,8 @@ export async function saveSnapshot(
   if (identity !== undefined) saver.setIdentity(identity);
   saver.save({ ...state, frozen: frozen.tensors }, history);
   await Promise.race([failed.promise, saver.flush()]);
+  // The job resumes from this snapshot, so more frequent checkpoints would not have saved it any work.
+  await storeLosses(location, withAttemptClosed(await readLosses(location, storage)), storage);
 }
 
 /**

@@ -4,6 +4,7 @@ import type { Transfer } from '@hayate/crds/worker-report.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import { jobDirectory } from '../checkpoint/job-directory.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
+import { isLostWorker } from '../checkpoint/losses.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
@@ -27,6 +28,7 @@ import { answersOf, localRank0, remoteRank0 } from './start/rank0.ts';
 import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
 import { retryExport } from './state/export-retries.ts';
+import { beginExtraCheckpoints, saveCheckpoint } from './state/extra-checkpoints.ts';
 import { gracePeriodMs, jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
@@ -103,6 +105,8 @@ export async function work(
     return await finish(attempt, group, agreed, trained, { tokens, gracePeriodEnd });
   } catch (error) {
     const cause = await abortGroup(attempt, group, error);
+    if (isLostWorker(cause)) retained.losses?.lostWorker();
+    else await retained.losses?.close();
     unwind.defer(() => backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
     throw new WorkerError(startupPlan.attachTo(withBaseModelAdvice(cause, attempt)), { cause: error });
   }
@@ -218,12 +222,14 @@ async function train(
   agreed: RendezvousResult,
   rank0: Rank0Questions,
 ): Promise<TrainResult> {
-  const { log, telemetry, compute, retained, failure } = attempt;
+  const { config, log, telemetry, compute, retained, failure } = attempt;
   const { built, plan, constants, state, outcome, isFinished, saver, shards } = agreed;
   for (const choice of built.choices) log.info(choice);
   if (state.step < agreed.steps && !isFinished)
     log.info(`training ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`);
   else if (agreed.steps > 0) log.info(`nothing to train: all ${state.step} steps are already complete`);
+  if (config.rank === 0 && saver !== undefined && !isFinished)
+    await failure.race(beginExtraCheckpoints(attempt, agreed.isFromSnapshot));
   attempt.validations.begin(built.monitor, state.earlyStopping);
   telemetry.started(built, { plan, constants }, state.step, agreed, rank0);
   // Only unsharded jobs take in-memory snapshots, because a snapshot needs the whole updated state on a single rank.
@@ -260,10 +266,12 @@ function stepEventHandler(
       case 'step':
         startupPlan.stepped();
         telemetry.stepped(event);
+        retained.losses?.progressed();
         member.stepped(event.step, event.loss ?? Number.NaN, telemetry.stepTotals);
         if (event.warning !== undefined) log.warn(event.warning);
         return;
       case 'microBatch':
+        retained.losses?.progressed();
         return telemetry.microBatchEnded(event);
       case 'gradientNorm':
         return telemetry.recordGradientNorm(event.norm, event.step);
@@ -295,8 +303,7 @@ function stepEventHandler(
           () => {},
         );
       case 'checkpoint':
-        log.info(`copying the checkpoint of step ${event.state.step} took ${event.pauseSeconds.toFixed(3)} s`);
-        return saver?.save(validations.attachTo(event.state), telemetry.history);
+        return saver && saveCheckpoint(attempt, saver, event);
       case 'best':
         return saver?.saveBest(event.state, telemetry.history);
     }
@@ -311,7 +318,7 @@ async function finish(
   { finished: { state, stopped }, weightsDigest }: TrainResult,
   { tokens, gracePeriodEnd }: { tokens: JobTokens; gracePeriodEnd: Promise<void> },
 ): Promise<Termination | undefined> {
-  const { config, log, telemetry, failure } = attempt;
+  const { config, log, telemetry, retained, failure } = attempt;
   const { outcome, isFinished, saver, shards } = agreed;
   const save = async () => {
     saver?.save(attempt.validations.attachTo(state), telemetry.history);
@@ -322,6 +329,7 @@ async function finish(
   // rank 0 saves only once all ranks have reported identical weights.
   if (stopped) {
     await Promise.race([save(), gracePeriodEnd]);
+    if (saver?.savedStep === state.step) await retained.losses?.close();
     // A failure ends the attempt of every rank, so it must wait until they have all saved.
     await failure.race(member.allGather('stopped', ''));
     if (attempt.failureAfterStop !== undefined) throw attempt.failureAfterStop;
@@ -334,6 +342,7 @@ async function finish(
   await failure.race(member.done({ step: state.step, weightsDigest }));
   if (!stopped && !isFinished && config.rank === 0) {
     await failure.race(save());
+    await retained.losses?.finish();
     await exportModel(attempt, agreed, state);
     await writePrivateResults(attempt, agreed, state);
   }

@@ -1,11 +1,19 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardCount, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { stateLayout } from '../compile/initial-state.ts';
 import type { AfterStep, AfterStepInputs } from './after-step.ts';
+import { isExtraDue } from './extra-checkpoint.ts';
 import { MemorySnapshots } from './memory-snapshots.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
+
+/** A regular checkpoint is one that the job's settings ask for. A job that has lost workers also saves extra ones. */
+type Wish = 'none' | 'extra' | 'regular';
+
+/** The ranks sum their votes. Only rank 0 votes for an extra checkpoint, so a sum of 1 or more means a regular one. */
+const votes: Readonly<Record<Wish, number>> = { none: 0, extra: 0.5, regular: 1 };
 
 /**
  * Decides when a timed checkpoint or an in-memory snapshot is due, and copies the training state to host memory. The
@@ -19,8 +27,14 @@ export class Checkpointer {
   /** In sharded training, the index of the all-reduce buffer that the ranks use to agree on when to checkpoint. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** The start of the checkpoint interval: when the first step after the last checkpoint began. */
+  /** The start of the checkpoint interval: when the first step after the last regular checkpoint began. */
   #intervalStartMs: number | undefined;
+  /** When the first step after the last checkpoint of either kind began. */
+  #extraStartMs: number | undefined;
+  #stepStartMs = 0;
+  /** What the latest {@link poll} has found due. */
+  #due: Wish = 'none';
+  #wasLastExtra = false;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
   #copiedStep: number | undefined;
@@ -33,10 +47,13 @@ export class Checkpointer {
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
-  /** Starts the interval of `checkpoint.everySeconds`, unless the interval has already started. */
+  /** Starts the intervals until the next checkpoints, unless they have already started. */
   beforeStep(): void {
     const { rank, clock, checkpointEverySeconds } = this.#request;
-    if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
+    if (rank > 0 || checkpointEverySeconds === undefined) return;
+    this.#stepStartMs = clock();
+    this.#intervalStartMs ??= this.#stepStartMs;
+    this.#extraStartMs ??= this.#stepStartMs;
   }
 
   /**
@@ -44,12 +61,9 @@ export class Checkpointer {
    * training decides with an all-reduce.
    */
   poll(): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
-    const { clock, checkpointEverySeconds = Infinity } = this.#request;
-    const startMs = this.#intervalStartMs;
-    const isIntervalOver = startMs !== undefined && clock() >= startMs + 1000 * checkpointEverySeconds;
-    const isWanted = isIntervalOver || (this.#hasSkippedCheckpoint && this.#canCopy());
+    this.#due = this.#vote(this.#wish());
     return {
-      isCheckpointTime: this.#vote(isWanted),
+      isCheckpointTime: this.#due !== 'none',
       isSnapshotTime: this.#memorySnapshots?.isDue === true,
     };
   }
@@ -57,10 +71,13 @@ export class Checkpointer {
   /** Takes a checkpoint or an in-memory snapshot if one is due. {@link finish} handles the final state. */
   async save({ shouldCheckpoint }: AfterStep): Promise<void> {
     if (shouldCheckpoint) {
-      this.#intervalStartMs = undefined;
-      this.#hasSkippedCheckpoint = false;
+      const isExtra = this.#due === 'extra' && this.#trainer.completedSteps % this.#request.checkpointEverySteps !== 0;
+      if (!isExtra) {
+        this.#intervalStartMs = undefined;
+        this.#hasSkippedCheckpoint = false;
+      }
       this.#endVote();
-      if (this.saves && this.#trainer.shouldContinue()) await this.#checkpoint();
+      if (this.saves && this.#trainer.shouldContinue()) await this.#checkpoint(isExtra);
     }
     this.#snapshotToMemory();
   }
@@ -86,19 +103,47 @@ export class Checkpointer {
     return this.copyState();
   }
 
-  async #checkpoint(): Promise<void> {
-    const { post, clock, agreeOnCheckpoint } = this.#request;
+  #wish(): Wish {
+    const { clock, steps, checkpointEverySteps, checkpointEverySeconds = Infinity, extraCheckpoint } = this.#request;
+    if (this.#hasSkippedCheckpoint && this.#canCopy()) return 'regular';
+    if (this.#intervalStartMs === undefined) return 'none';
+    const nowMs = clock();
+    const intervalLeftSeconds = checkpointEverySeconds - (nowMs - this.#intervalStartMs) / 1000;
+    if (intervalLeftSeconds <= 0) return 'regular';
+    if (extraCheckpoint?.next === undefined || !this.#canCopy()) return 'none';
+
+    // A vote takes effect one step later, so it is cast for the end of that step.
+    const lagSteps = this.#voteBucket === undefined ? 0 : 1;
+    const stepSeconds = (nowMs - this.#stepStartMs) / 1000;
+    const step = this.#trainer.completedSteps + lagSteps;
+    const regularStep = Math.min(steps, Math.ceil(step / checkpointEverySteps) * checkpointEverySteps);
+    const position = {
+      sinceCheckpointSeconds: (nowMs - this.#extraStartMs!) / 1000 + lagSteps * stepSeconds,
+      untilRegularSeconds: Math.min(intervalLeftSeconds, (regularStep - step) * stepSeconds),
+    };
+    return isExtraDue(extraCheckpoint.next, position) ? 'extra' : 'none';
+  }
+
+  async #checkpoint(isExtra: boolean): Promise<void> {
+    const { post, clock, agreeOnCheckpoint, extraCheckpoint, stateLock, maxCheckpointWaitMs = 0 } = this.#request;
+    // An extra checkpoint that is slower than expected must not cost the job a regular one.
+    if (!isExtra && this.#wasLastExtra && !this.#canCopy())
+      await Promise.race([stateLock?.released(), sleep(maxCheckpointWaitMs, undefined, { ref: false })]);
     // If the previous checkpoint is still being written, skip this one. Waiting could make all-reduces time out.
     const isReady = this.#canCopy();
     if (!((await agreeOnCheckpoint?.(isReady)) ?? isReady)) {
+      if (isExtra) return;
       this.#hasSkippedCheckpoint = true;
       const step = this.#trainer.completedSteps;
       const message = `skipped the checkpoint of step ${step}: the previous one is still being written`;
       return post({ kind: 'warning', message });
     }
+    this.#wasLastExtra = isExtra;
+    this.#extraStartMs = undefined;
+    if (extraCheckpoint !== undefined) extraCheckpoint.next = undefined;
     const startedMs = clock();
     const state = this.copyState();
-    post({ kind: 'checkpoint', state, pauseSeconds: (clock() - startedMs) / 1000 });
+    post({ kind: 'checkpoint', state, pauseSeconds: (clock() - startedMs) / 1000, ...(isExtra && { isExtra }) });
   }
 
   /** Takes an in-memory snapshot if one is due, or if the group is stopping because a pod is terminating. */
@@ -133,20 +178,22 @@ export class Checkpointer {
   }
 
   /**
-   * Whether a checkpoint is due. In sharded training, the ranks must agree, so this method starts an all-reduce of
-   * `isWanted`. The next call of this method reads the result, and returns true if any rank wanted a checkpoint.
+   * Returns which checkpoint is due. In sharded training, the ranks must agree, so this method starts an all-reduce of
+   * `wish`. The next call of this method reads the result, and returns what any rank has wanted.
    */
-  #vote(isWanted: boolean): boolean {
-    if (this.#voteBucket === undefined) return isWanted;
-    if (this.#endVote()) return true;
-    this.#request.reducer.submitValues(this.#voteBucket, Float32Array.of(Number(isWanted)));
+  #vote(wish: Wish): Wish {
+    if (this.#voteBucket === undefined) return wish;
+    const sum = this.#endVote();
+    if (sum > 0) return sum >= votes.regular ? 'regular' : 'extra';
+    this.#request.reducer.submitValues(this.#voteBucket, Float32Array.of(votes[wish]));
     this.#isVoting = true;
-    return false;
+    return 'none';
   }
 
-  #endVote(): boolean {
+  /** Returns the sum of the votes, or 0 if none were cast. */
+  #endVote(): number {
     const wasVoting = this.#isVoting;
     this.#isVoting = false;
-    return wasVoting && this.#request.reducer.awaitValues(this.#voteBucket!)[0] !== 0;
+    return wasVoting ? this.#request.reducer.awaitValues(this.#voteBucket!)[0]! : 0;
   }
 }

@@ -8,6 +8,7 @@ import type { CompiledTraining } from '../compile/build.ts';
 import type { Handle } from '../engine/tensor.ts';
 import type { ValidationReport } from '../membership/generated/control.ts';
 import type { ValidationOutcome } from '../program/validation/early-stopping.ts';
+import type { ExtraCheckpoint } from './extra-checkpoint.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { SnapshotBuffer } from './memory-snapshots.ts';
 import { type StateLock } from './state-lock.ts';
@@ -82,6 +83,10 @@ export interface RunRequest {
   snapshotBuffer?: SnapshotBuffer | undefined;
   checkpointEverySteps: number;
   checkpointEverySeconds?: number | undefined;
+  /** On rank 0, the plan for the next extra checkpoint. Each checkpoint clears it, and the end of its write renews it. */
+  extraCheckpoint?: { next: ExtraCheckpoint | undefined } | undefined;
+  /** How long a regular checkpoint may wait for the write of an extra one. It must not make a collective time out. */
+  maxCheckpointWaitMs?: number | undefined;
   /** Whether checkpoints outlive the pods. If they do, a stop also cancels the final validation. */
   hasPersistentCheckpoints?: boolean | undefined;
   /** Monotonic milliseconds. */
@@ -126,7 +131,7 @@ export type TrainingEvent =
   /** The state with the best validation result so far. Sent only by rank 0, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
   /** The state for a periodic checkpoint. Sent only by rank 0, unless the state is sharded. */
-  | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number };
+  | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number; isExtra?: boolean };
 
 export interface Finished {
   kind: 'finished';

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { goodputAt } from '@hayate/operator/trainingjob/status/status.ts';
 import { type JobOptions, WatchedJob } from './job.ts';
 import { Pool } from './pool.ts';
 import type { Site } from './site.ts';
@@ -19,20 +20,23 @@ export interface SoakOutcome extends Outcome {
   goodput: number;
   /** The job's step at the start of each fault, and when the time was up. It rises if the job trains in between. */
   stepsAtFaults: number[];
+  /** The time in each state of `status.goodput`, when the time was up. Training includes the repeated steps. */
+  secondsByState: Record<'starting' | 'training' | 'recovering' | 'queued', number>;
   backoffSeconds: number;
   loss: string | undefined;
   weightsDigest: string | undefined;
 }
 
 /** The jobs cannot finish within `minutes`. Then they hurry through the steps that the faults have cost them. */
-function optionsOf(minutes: number): JobOptions {
-  const spec = { memory: { sharding: 'Full' } };
+function optionsOf({ bucketUrl }: Site, minutes: number): JobOptions {
+  // The jobs save as they do by default.
+  const spec = { memory: { sharding: 'Full' }, checkpoint: { directory: `${bucketUrl}/jobs` } };
   const steps = Math.ceil((60 * minutes) / stepSeconds);
   return { replicas: soakNodes, module: 'experts.ts', steps, parameters: {}, spec };
 }
 
 export const runSoakReference = (site: Site, minutes: number): Promise<TrainingJobStatus> =>
-  runUndisturbed(site, 'soak-undisturbed', optionsOf(minutes));
+  runUndisturbed(site, 'soak-undisturbed', optionsOf(site, minutes));
 
 /** Resolves with the outcomes of the job of fixed size, and of the elastic one. */
 export async function soak(
@@ -45,7 +49,7 @@ export async function soak(
   await pool.add(soakNodes);
   const totalMs = 60_000 * minutes;
   const parameters = { batchMs: 1000 * stepSeconds, hurryAtMs: Date.now() + totalMs };
-  const options = { ...optionsOf(minutes), pool: pool.name, parameters };
+  const options = { ...optionsOf(site, minutes), pool: pool.name, parameters };
   await using fixed = await WatchedJob.submit(site, `${pool.name}-fixed`, options);
   const elasticOptions = { ...options, minReplicas: 2, device: 'example.com/other-device' } as const;
   await using elastic = await WatchedJob.submit(site, `${pool.name}-elastic`, elasticOptions);
@@ -61,9 +65,12 @@ export async function soak(
       await inject(site, pool, jobs, fault);
     }
   };
-  const stepsAtEnd = sleep(totalMs).then(() => jobs.map(({ step }) => step));
+  const atEnd = sleep(totalMs).then(() => ({
+    steps: jobs.map(({ step }) => step),
+    times: jobs.map(({ status }) => goodputAt(status.goodput!, Date.now())),
+  }));
   await Promise.all(pool.nodes.map((_, node) => injectOn(node)));
-  const steps = await stepsAtEnd;
+  const { steps, times } = await atEnd;
 
   const outcomeOf = async (job: WatchedJob, index: number): Promise<SoakOutcome> => {
     const failure = await assertResult(job, reference).then(
@@ -73,6 +80,7 @@ export async function soak(
     const { name, history, status } = job;
     const { loss, weightsDigest } = status.progress ?? {};
     const goodput = steps[index]! / options.steps;
+    const { startingSeconds, trainingSeconds, recoveringSeconds, queuedSeconds } = times[index]!;
     return {
       name,
       history,
@@ -80,6 +88,12 @@ export async function soak(
       attempts: status.attempt ?? 0,
       goodput,
       stepsAtFaults: [...stepsAtFaults, steps].map((each) => each[index]!),
+      secondsByState: {
+        starting: startingSeconds,
+        training: trainingSeconds,
+        recovering: recoveringSeconds,
+        queued: queuedSeconds,
+      },
       backoffSeconds: job.backoffSeconds,
       loss,
       weightsDigest,

@@ -7,6 +7,7 @@ import type { HostTensor } from '../../graph/saved-model.ts';
 import { answeringQuestions, type Questions } from '../../io/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
+import type { ExtraCheckpoint } from '../../step/extra-checkpoint.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { openStopGate, setLastStep } from '../../step/stop-gate.ts';
 import { WorkerError } from '../termination.ts';
@@ -137,6 +138,11 @@ export class ComputeLink {
     this.#training = handlers;
     void this.#release();
     return finished;
+  }
+
+  /** Plans one extra checkpoint. Any checkpoint that is taken ends the plan. */
+  planExtraCheckpoint(next: ExtraCheckpoint): void {
+    this.#post({ kind: 'extraCheckpoint', next });
   }
 
   /** Stops training after `afterStep` steps. May be called before training starts. */

@@ -17,6 +17,7 @@ import type { HostTensor } from '../../graph/saved-model.ts';
 import type { Call } from '../../io/thread-calls.ts';
 import type { PretrainedSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
+import type { ExtraCheckpoint } from '../../step/extra-checkpoint.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { StopGate } from '../../step/stop-gate.ts';
@@ -56,6 +57,8 @@ export type ToCompute =
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
+  /** Sent to rank 0 of a job that has lost workers, before `start` and after each checkpoint's write. */
+  | { kind: 'extraCheckpoint'; next: ExtraCheckpoint }
   /** Start training from `state`. Its replicated tensors are bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce; stopGate: StopGate }
   /** The stop gate has received the last step. This message ends the wait for a `validationDecision`. */

@@ -63,6 +63,7 @@ import { parseJobParameters, withValidationSchedule } from '../../program/parame
 import { initialWeightsSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import { canDeferValidation } from '../../step/after-step.ts';
+import type { ExtraCheckpoint } from '../../step/extra-checkpoint.ts';
 import {
   CollectiveMeter,
   DeviceReducer,
@@ -120,6 +121,7 @@ class Compute {
     put: async (key, executable) => void (await this.#storeCalls.call({ key, executable })),
   };
   readonly #stateLock = new StateLock();
+  readonly #extraCheckpoint: { next: ExtraCheckpoint | undefined } = { next: undefined };
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   /** The part of the build's summary that does not depend on the plan. */
   #jobFacts: (Partial<BuildSummary> & Pick<IdentifiedBuild, 'identity'>) | undefined;
@@ -181,6 +183,9 @@ class Compute {
         return this.#stateLock.release();
       case 'keepSnapshots':
         this.#snapshotBuffer = { tensors: message.state.tensors, step: message.step };
+        return;
+      case 'extraCheckpoint':
+        this.#extraCheckpoint.next = message.next;
         return;
       case 'start':
         return this.#start(message);
@@ -380,6 +385,9 @@ class Compute {
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
       checkpointEverySeconds: config.checkpoint.everySeconds,
+      extraCheckpoint: this.#extraCheckpoint,
+      // The other ranks of an unsharded job wait in their next all-reduce meanwhile, so use a quarter of its timeout.
+      maxCheckpointWaitMs: 250 * config.communication.timeoutSeconds,
       hasPersistentCheckpoints: config.hasPersistentCheckpoints,
       clock: () => performance.now(),
       post: (message) => this.#post(message),

@@ -12,6 +12,7 @@ import { Announcements } from '../../membership/recovery/announcements.ts';
 import { serveRecovery } from '../../membership/recovery/service.ts';
 import type { Context } from '../context.ts';
 import { type Environment, listenAddress } from '../environment.ts';
+import type { LossTracker } from '../state/loss-tracker.ts';
 import { WorkerError } from '../termination.ts';
 import { holdsSnapshots, SnapshotHolder } from './snapshot-holder.ts';
 
@@ -26,6 +27,8 @@ export interface Retained {
   snapshots: SnapshotHolder | undefined;
   /** Writes the in-memory snapshot as a checkpoint. Each attempt that starts to train sets this function anew. */
   saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
+  /** Set on rank 0, once it has started to train. */
+  losses?: LossTracker | undefined;
   /** The host buffer for the training state. Unset if an aborted attempt may still be loading state into the buffer. */
   buffer?: TrainingState | undefined;
 }

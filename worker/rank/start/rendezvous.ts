@@ -62,6 +62,7 @@ export interface RendezvousResult {
   /** Where the weights have come from, and which ranks have read them. */
   weightsPlan: string;
   resumedFrom?: string | undefined;
+  isFromSnapshot: boolean;
   earlierCheckpoint?: WorkerReport['earlierCheckpoint'];
   initialWeights?: MatchSummary | undefined;
 }
@@ -121,6 +122,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     outcome: loaded.outcome,
     weightsPlan: describePlan(loaded.plan, shards !== undefined),
     resumedFrom: resumedFrom(loaded.plan),
+    isFromSnapshot: loaded.plan.source.kind === 'snapshot',
     earlierCheckpoint: ownCheckpoint(loaded.plan),
     initialWeights: loaded.match,
   };

@@ -8,6 +8,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { Storage } from '../../io/storage/storage.ts';
+import { errno } from '../../io/storage/testing/faulty-disk.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
 import { materialize } from '../../models/files/testing/materialize.ts';
@@ -87,11 +88,11 @@ describe('checkpoints of a sharded state', function () {
       return saver;
     });
     await savers[0]!.begin({});
-    const save = async (step: number, method: 'save' | 'saveBest' = 'save') => {
-      for (const [rank, state] of filled(states, step).entries()) savers[rank]![method](state, undefined);
+    const save = async (step: number, method: 'save' | 'saveBest' = 'save', isExtra = false) => {
+      for (const [rank, state] of filled(states, step).entries()) savers[rank]![method](state, undefined, isExtra);
       await Promise.all(savers.map((saver) => saver.flush()));
     };
-    return { save, saver: savers[0]! };
+    return { save, saveExtra: (step: number) => save(step, 'save', true), saver: savers[0]!, failed: failed.promise };
   }
 
   async function assertRestores(layout: StateLayout, count: number, step: number, storage = defaultStorage) {
@@ -126,6 +127,53 @@ describe('checkpoints of a sharded state', function () {
       },
     );
     await fc.assert(property, { numRuns: 15 });
+  });
+
+  const storedSteps = () => [...new Set(files('step-*').map((file) => Number(/step-(\d+)/.exec(file)![1])))];
+
+  it('keep the newest extra one beside the regular ones, until a regular one is newer', async () => {
+    const { save, saveExtra } = await openSavers(buffers(layoutOf(10), 2));
+    for (const step of [1, 2]) await save(step);
+    for (const step of [3, 4]) await saveExtra(step);
+    assert.deepEqual(storedSteps(), [1, 2, 4]);
+    await assertRestores(layoutOf(10), 3, 4);
+    const next = await openSavers(buffers(layoutOf(10), 3), { attempt: 2 });
+    await next.saveExtra(5);
+    assert.deepEqual(storedSteps(), [1, 2, 5]);
+    await next.save(6);
+    assert.deepEqual(storedSteps(), [2, 6]);
+  });
+
+  for (const failing of [/frozen\.shard-1/, /frozen-/, /1\.shard-0/, /1\.shard-1/, /1\.extra/, /step-1\.safetensors/]) {
+    it(`skip an extra one on all ranks if the write of ${failing.source} fails, and save the next`, async () => {
+      let failures = 1;
+      const write: Storage['write'] = (file, content) =>
+        failing.test(basename(file)) && failures-- > 0
+          ? Promise.reject(errno('ENOSPC'))
+          : defaultStorage.write(file, content);
+      const storage = { ...defaultStorage, write };
+      const { save, saveExtra, failed } = await openSavers(buffers(layoutOf(10), 2), { storage });
+      await Promise.race([failed, saveExtra(1)]);
+      assert.deepEqual([failures, storedSteps()], [0, []]);
+      await Promise.race([failed, save(2)]);
+      await assertRestores(layoutOf(10), 2, 2);
+    });
+  }
+
+  it('skip an extra one that would take the room of a regular one', async () => {
+    const checkpointBytes = 4 * 2006;
+    let freeBytes = Infinity;
+    const storage = { ...defaultStorage, freeBytes: async () => freeBytes };
+    const { save, saveExtra, failed } = await openSavers(buffers(layoutOf(1000), 2), { storage, keep: 1 });
+    await save(1);
+    freeBytes = 1.5 * checkpointBytes;
+    await Promise.race([failed, saveExtra(2)]);
+    assert.deepEqual(storedSteps(), [1]);
+    freeBytes = 2.5 * checkpointBytes;
+    await saveExtra(3);
+    freeBytes = 1.5 * checkpointBytes;
+    await saveExtra(4);
+    assert.deepEqual(storedSteps(), [1, 4]);
   });
 
   it('are read once by any number of ranks, and exported block by block', async () => {

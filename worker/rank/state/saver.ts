@@ -13,10 +13,10 @@ import {
   listCheckpoints,
 } from '../../checkpoint/job-directory.ts';
 import type { JobFile } from '../../checkpoint/jobs.ts';
-import { checkFreeSpace } from '../../checkpoint/preflight.ts';
+import { checkFreeSpace, hasRoomForExtra, type StorageNeeds } from '../../checkpoint/preflight.ts';
 import { keepModel, keptModelDirectory, modelDirectory } from '../../checkpoint/replaced-models.ts';
 import { type RunResult, writeResult } from '../../checkpoint/result.ts';
-import { type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
+import { removeOrphans, type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { hasShardedWeights, smallStateBytes, totalBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { runTasks } from '../../checkpoint/tasks/pool.ts';
@@ -25,14 +25,15 @@ import { NonFiniteError } from '../../errors/non-finite.ts';
 import type { SavedModel, StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { type FileAccess, withProgress } from '../../io/storage/storage.ts';
-import { failedTo } from '../../io/storage/storage-error.ts';
+import { failedTo, StorageError } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
 import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 import { entryFiles } from '../../program/pretrained.ts';
+import { writeOrSkip } from './skippable-write.ts';
 
-export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
+export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable' | 'isExtra'> {
   /** Wraps each write of a checkpoint or of the best model, to detect writes that take too long. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
@@ -40,6 +41,8 @@ export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   onProgress?: OnProgress;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
+  /** Called instead of `onFailure` for an extra checkpoint. */
+  onSkipped?: (step: number, problem: string) => void;
 }
 
 type OnProgress = Parameters<typeof copyBest>[2];
@@ -52,6 +55,13 @@ interface JobName {
 interface Progress {
   state: TrainingState;
   history: History | undefined;
+  isExtra?: boolean;
+}
+
+/** What the job will write, as far as the saver cannot tell. */
+interface Outlook {
+  periodicCheckpoints: number;
+  savesBest: boolean;
 }
 
 interface Writing extends WriteOptions {
@@ -88,6 +98,7 @@ export class Saver {
   #writers: ShardWriters | undefined;
   #writing: Promise<void> | undefined;
   #saved: { step: number; file: string } | undefined;
+  #outlook: Outlook = { periodicCheckpoints: Infinity, savesBest: false };
 
   constructor(options: SaverOptions) {
     this.#options = options;
@@ -106,11 +117,16 @@ export class Saver {
    * Returns a warning if the volume cannot hold all that the job will write. Call it after {@link setModel}.
    * @throws StorageError if there is not enough space for a checkpoint of `state`
    */
-  async checkFreeSpace(
-    state: TrainingState,
-    { periodicCheckpoints, savesBest }: { periodicCheckpoints: number; savesBest: boolean },
-  ): Promise<Warning | undefined> {
-    const { directory, keep, storage } = this.#options;
+  async checkFreeSpace(state: TrainingState, outlook: Outlook): Promise<Warning | undefined> {
+    this.#outlook = outlook;
+    const space = await this.#space(state);
+    return space && checkFreeSpace(this.#options.directory, space.freeBytes, space.needs);
+  }
+
+  /** Undefined if the storage has no known limit. */
+  async #space(state: TrainingState): Promise<{ freeBytes: number; needs: StorageNeeds } | undefined> {
+    const { keep, storage } = this.#options;
+    const { periodicCheckpoints, savesBest } = this.#outlook;
     const ownDirectory = attemptDirectory(this.#options);
     const freeBytes = await storage.freeBytes(ownDirectory).catch(failedTo('check free space', ownDirectory));
     if (freeBytes === Infinity) return undefined;
@@ -118,16 +134,19 @@ export class Saver {
       totalBytes(tensors.map(({ name, shape }) => ({ name, shape })));
     const weights = withoutSlots(state.tensors);
     const { tensors: frozen, referenced = [] } = this.#frozen;
-    return checkFreeSpace(directory, freeBytes, {
+    const stored = await listCheckpoints(this.#options, storage);
+    const needs = {
       checkpointBytes: unshardedBytes(state.tensors),
       frozenBytes: unshardedBytes(this.#unwrittenFrozen),
       bestBytes: savesBest ? unshardedBytes(weights) : 0,
       exportBytes: unshardedBytes(exportedWeights(this.#model, [...weights, ...frozen, ...referenced])),
       keep,
       periodicCheckpoints,
-      storedCheckpoints: (await listCheckpoints(this.#options, storage)).length,
+      storedCheckpoints: stored.filter(({ isExtra }) => !isExtra).length,
+      hasStoredExtra: stored.some(({ isExtra }) => isExtra),
       hasStoredBest: (await findBestModel(this.#options, storage)) !== undefined,
-    });
+    };
+    return { freeBytes, needs };
   }
 
   /** Marks checkpoint files as unusable, so that they do not count toward the number of checkpoints to keep. */
@@ -209,10 +228,20 @@ export class Saver {
     };
   }
 
-  /** Queues a checkpoint. */
-  save(state: TrainingState, history: History | undefined): void {
-    this.#next = { state, history };
+  /**
+   * Queues a checkpoint.
+   * @param isExtra whether the job's settings have not asked for it. It is then skipped if it lacks room or fails.
+   */
+  save(state: TrainingState, history: History | undefined, isExtra = false): void {
+    const displacesRegular = isExtra && this.#next?.isExtra === false;
+    if (displacesRegular) return;
+    this.#next = { state, history, isExtra };
     this.#writing ??= this.#run();
+  }
+
+  /** The step of the latest checkpoint that this saver has written, or -1. */
+  get savedStep(): number {
+    return this.#saved?.step ?? -1;
   }
 
   /** Queues `state` as the best model, replacing the previous one. */
@@ -304,10 +333,13 @@ export class Saver {
       for (let next = await this.#take(); next !== undefined; next = await this.#take()) {
         const { state } = next;
         if (state.step === this.#saved?.step) continue;
-        const file = await this.#options.watch(state.step, this.#writeCheckpoint(next));
-        this.#saved = { step: state.step, file };
-        this.#unusable.delete(file);
-        this.#options.onSaved(state.step, file);
+        const writing = next.isExtra ? this.#writeExtra(next) : this.#writeCheckpoint(next, this.#writers);
+        const file = await this.#options.watch(state.step, writing);
+        if (file !== undefined) {
+          this.#saved = { step: state.step, file };
+          this.#unusable.delete(file);
+          this.#options.onSaved(state.step, file);
+        }
         await this.#writers?.allGather('saved', '');
       }
     } catch (error) {
@@ -334,23 +366,44 @@ export class Saver {
     }
   }
 
-  async #writeCheckpoint({ state, history }: Progress): Promise<string> {
-    const options = this.#countingWrites(state.tensors);
+  /** Returns undefined on all ranks if the checkpoint is skipped. */
+  async #writeExtra(progress: Progress): Promise<string | undefined> {
+    const { storage, onSkipped } = this.#options;
+    const isRank0 = !this.#writers?.rank;
+    const frozen = this.#frozen;
+    const { stored } = frozen;
+    const outcome = await writeOrSkip(this.#writers, async (writers) => {
+      const space = isRank0 ? await this.#space(progress.state) : undefined;
+      if (space !== undefined && !hasRoomForExtra(space.freeBytes, space.needs))
+        throw new StorageError('full', `the regular checkpoints need the free space of ${this.#options.directory}`);
+      await writers?.allGather('room', '');
+      return await this.#writeCheckpoint(progress, writers);
+    });
+    if ('file' in outcome) return outcome.file;
+    // The ranks must agree on whether the next checkpoint writes the frozen weights, and only some may have failed.
+    frozen.stored = stored;
+    if (isRank0) await removeOrphans(attemptDirectory(this.#options), storage).catch(() => {});
+    onSkipped?.(progress.state.step, outcome.problem);
+    return undefined;
+  }
+
+  async #writeCheckpoint({ state, history, isExtra = false }: Progress, writers?: ShardWriters): Promise<string> {
+    const options = this.#countingWrites(state.tensors, writers);
     const chunks = await this.#encode(checkpointName(state.step), state, history, options);
     return chunks === undefined
       ? ''
-      : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable });
+      : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable, isExtra });
   }
 
   /** Writes the best model without optimizer state, since training never resumes from the best model. */
   async #writeBest({ state, history }: Progress): Promise<void> {
     const tensors = withoutSlots(state.tensors);
-    const options = this.#countingWrites(tensors);
+    const options = this.#countingWrites(tensors, this.#writers);
     const chunks = await this.#encode(bestName, { step: state.step, tensors }, history, options);
     if (chunks !== undefined) await writeBest(chunks, options);
   }
 
-  #countingWrites(tensors: readonly StateTensor[]): Writing {
+  #countingWrites(tensors: readonly StateTensor[], shardWriters: ShardWriters | undefined): Writing {
     const { onProgress, storage } = this.#options;
     const progress = { bytes: 0, totalBytes: totalBytes([...tensors, ...this.#unwrittenFrozen]) };
     const counting = <T extends FileAccess>(files: T): T => {
@@ -363,7 +416,7 @@ export class Saver {
       const write: FileAccess['write'] = (file, content) => files.write(file, withProgress(content, count));
       return { ...files, write };
     };
-    const writers = this.#writers && { ...this.#writers, files: counting(this.#writers.files) };
+    const writers = shardWriters && { ...shardWriters, files: counting(shardWriters.files) };
     return { ...this.#options, later: this.#later, storage: counting(storage), writers };
   }
 

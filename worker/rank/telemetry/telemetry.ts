@@ -103,6 +103,7 @@ export class Telemetry {
   #advances = 0;
   #coordinator: { startup: GroupStartup } | undefined;
   #saving: WorkerReport['saving'];
+  #lossIntervalSeconds = Infinity;
   #run: Run;
   readonly #scalars: PendingScalars;
   #ready = false;
@@ -201,6 +202,7 @@ export class Telemetry {
       ...(reachability && { reachability }),
       ...services,
       ...(remaining !== undefined && { remainingSeconds: remaining }),
+      ...(remaining !== undefined && { checkpointIntervalSeconds: this.#intervalSeconds(stepSeconds(this.#run)!) }),
       ...this.#compilation.status,
       ...(!this.#ready && this.#coordinator && { startup: this.#coordinator.startup }),
       ...this.#phases.status,
@@ -395,6 +397,16 @@ export class Telemetry {
     this.#scalars.add(step, this.#context.now().getTime());
   }
 
+  /** Records the interval that the job has derived from its lost workers. */
+  savesEvery(lossIntervalSeconds: number): void {
+    this.#lossIntervalSeconds = lossIntervalSeconds;
+  }
+
+  #intervalSeconds(secondsPerStep: number): number {
+    const { everySteps, everySeconds } = this.#context.config.checkpoint;
+    return Math.min(everySeconds, everySteps * secondsPerStep, Math.max(this.#lossIntervalSeconds, secondsPerStep));
+  }
+
   #checkGracePeriod(writeSeconds: number): void {
     const { config } = this.#context;
     const { rank, recent, built, totalSteps: steps, warnings = [] } = this.#run;
@@ -402,13 +414,12 @@ export class Telemetry {
     if (rank > 0 || hasWarned || recent.length < stepsUntilTimed) return;
     // Skip the first step, which also loads the kernels.
     const seconds = stepSeconds({ ...this.#run, recent: recent.slice(1) })!;
-    const { everySteps, everySeconds } = config.checkpoint;
     const message = gracePeriodProblem({
       graceSeconds: gracePeriodMs(config) / 1000,
       stepSeconds: seconds,
       microBatches: built?.microBatches ?? 1,
       writeSeconds,
-      intervalSeconds: Math.min(everySeconds, Math.min(everySteps, steps) * seconds),
+      intervalSeconds: Math.min(this.#intervalSeconds(seconds), steps * seconds),
     });
     if (message !== undefined) this.warn({ reason: 'ShortGracePeriod', message });
   }
