@@ -22,6 +22,8 @@ export type AttentionChoice =
   | { kernel: 'cudnn'; masking: 'none' | 'bias' | 'offsets' }
   | { kernel: 'plain'; reason: string };
 
+const isHopperGpu = (computeCapability: number) => Math.floor(computeCapability) === 9;
+
 /** Fewer scores fit in a CPU's cache, and the allocator reuses their memory. */
 const minLoopedScores = 2 ** 22;
 
@@ -53,7 +55,7 @@ export function chooseAttention(
   const queries = q.shape[1]!;
   const keys = k.shape[1]!;
   const headSize = q.shape[3]!;
-  const isHopper = Math.floor(computeCapability) === 9;
+  const isHopper = isHopperGpu(computeCapability);
   // The cuDNN frontend requires Ampere or newer, and 16-bit inputs.
   if (computeCapability < 8)
     return plain(`it needs compute capability 8.0, and this GPU has ${computeCapability.toFixed(1)}`);
@@ -92,13 +94,26 @@ export function mayReturnNanWithMask(keys: number): boolean {
   return keys % 128 === 64;
 }
 
+/** cuDNN stores scores for a multiple of this many queries and keys. */
+const scoreTile = 64;
+
 /**
  * Estimates the workspace of cuDNN's backward pass. The workspace holds dq in float32. With grouped-query attention, it
- * also holds dk and dv for each query head. cuDNN reserves a whole sample's space for each packed document.
+ * also holds dk and dv for each query head. cuDNN reserves a whole sample's space for each packed document. On Hopper,
+ * the deterministic algorithm also stores the gradient of each score in 16 bits (`use_dp_workspace` in the cuDNN
+ * frontend's `scaled_dot_product_flash_attention.h`).
  * @param documentsPerSample 1 unless documents are masked with offsets
  */
-export function cudnnWorkspaceBytes({ q, k }: AttentionShapes, documentsPerSample: number): number {
+export function cudnnWorkspaceBytes(
+  { q, k }: AttentionShapes,
+  documentsPerSample: number,
+  { computeCapability, deterministic }: Pick<AttentionTarget, 'computeCapability' | 'deterministic'>,
+): number {
   const hasGroupedQueries = q.shape[2] !== k.shape[2];
   const keysOfQueryHeads = hasGroupedQueries ? elementsOf(q.shape.with(1, k.shape[1]!)) : 0;
-  return 4 * documentsPerSample * (elementsOf(q.shape) + keysOfQueryHeads);
+  const [samples, queries, heads] = q.shape as [number, number, number];
+  const inTiles = (length: number) => scoreTile * Math.ceil(length / scoreTile);
+  const storesScores = deterministic === true && isHopperGpu(computeCapability);
+  const scores = storesScores ? samples * heads * inTiles(queries) * inTiles(k.shape[1]!) : 0;
+  return documentsPerSample * (4 * (elementsOf(q.shape) + keysOfQueryHeads) + 2 * scores);
 }

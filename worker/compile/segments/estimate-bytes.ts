@@ -203,7 +203,7 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   }
   const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
   return {
-    workspace: isGradient ? cudnnWorkspaceBytes(shapes, documentsPerSample) : 0,
+    workspace: isGradient ? cudnnWorkspaceBytes(shapes, documentsPerSample, gpu!) : 0,
     scores: choice.masking === 'bias' ? 2 * batch * queries * keys : 0,
     kept: 0,
   };

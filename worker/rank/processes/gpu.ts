@@ -52,9 +52,7 @@ export async function chooseGpus(
   }
   if (seen.length <= processes) return {};
   const problem = `the pod is privileged, so it sees all ${seen.length} GPUs of its node, and cannot tell which ${processes} are its own`;
-  return {
-    problem: `${problem}; remove privileged, because RDMA needs only the capability IPC_LOCK, or request all GPUs of the node`,
-  };
+  return { problem: `${problem}; remove privileged, or request all GPUs of the node` };
 }
 
 /** Returns the CUDA_VISIBLE_DEVICES value for local rank `process`, or undefined if there are too few GPUs. */

@@ -67,8 +67,9 @@ export function cudnnAttention(attention: AttentionOperands): Tensor[] {
 export function cudnnAttentionGrad(
   attention: AttentionOperands,
   { y, dy, logSumExp }: BackwardOperands,
-  { deterministic, isDeviceless }: Target,
+  target: Target,
 ): Tensor[] {
+  const { deterministic, isDeviceless } = target;
   const { q, k, v, documents } = attention;
   const operands = [
     ...[q, k, v].map(bf16),
@@ -79,7 +80,7 @@ export function cudnnAttentionGrad(
     ...documentOperands(attention),
   ];
   // With a GPU, XLA asks cuDNN for the workspace size, so pass 0. When compiling without a GPU, compute the size here.
-  const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
+  const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1, target) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
     // Set force_deterministic explicitly instead of letting XLA set it. If several attention calls are identical, XLA

@@ -95,17 +95,18 @@ function quantizeRows(x: Tensor, isNative: boolean): ScaledRows {
 
 /**
  * Multiplies two matrices of E4M3, which XLA turns into a call of cuBLASLt. With bfloat16, the default precision
- * selects cuBLASLt's fast accumulation.
+ * selects cuBLASLt's fast accumulation. Its sums are too inexact for gradients, which therefore get the highest
+ * precision, as in XLA's design for FP8 (openxla/xla#6168) and in torchao.
  * @param axis the axis of `b` to contract
  */
-function nativeProduct(a: Tensor, b: Tensor, axis: number, { precision }: Context): Tensor {
+function nativeProduct(a: Tensor, b: Tensor, axis: number, isGradient: boolean, { precision }: Context): Tensor {
   const result = { shape: [sizeOf(a, 0), sizeOf(b, 1 - axis)], type: operandType(precision) };
   return a.builder.op('dot_general', [a, b], result, {
     dot_dimension_numbers: dimensionNumbers('dot', {
       lhs_contracting_dimensions: [1],
       rhs_contracting_dimensions: [axis],
     }),
-    precision_config: precisionConfig(precision),
+    precision_config: precisionConfig(isGradient ? 'float32' : precision),
   });
 }
 
@@ -134,7 +135,7 @@ function fp8MatMul(
   const codes = transposed === undefined ? unpack(words, shape).codes : codesIn(words, 0, shape[0]!, shape[1]!);
   const axis = transposeB && transposed === undefined ? 0 : 1;
   const product = isNative
-    ? nativeProduct(left, codes, axis, context)
+    ? nativeProduct(left, codes, axis, transposeB === true, context)
     : einsum(axis === 0 ? 'mk,kn->mn' : 'mk,nk->mn', left, codes, context.precision);
   const ofTokens = mul(f32(product), tokens.scales);
   return epilogue(transposeB ? ofTokens : mul(ofTokens, channelScales), inputs, attrs);
