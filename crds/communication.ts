@@ -77,7 +77,7 @@ export const communication = z
       .max(86_400)
       .default(120)
       .describe(
-        'All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this.',
+        'All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this. Both limits are at least three forward and backward passes, as predicted or as measured, and at least one step.',
       ),
   })
   .describe('Settings for the gradient all-reduce.')

@@ -37,5 +37,7 @@ export const replacement = z.strictObject({
   survivors: z.array(z.string()).min(1),
   /** The address of rank 0, if its pod kept running. */
   rank0: z.string().optional(),
+  /** The job's longest pass. The survivors can rejoin only when their GPUs have finished the queued passes. */
+  passSeconds: z.number().optional(),
 });
 export type Replacement = z.output<typeof replacement>;

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { hangLimitSeconds } from './hang-limit.ts';
 import { podResources } from './pod-resources.ts';
 import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
@@ -114,7 +115,8 @@ export function parseWorkerConfig(text: string | undefined, process = 0): Parsed
     const problems = parsed.error.issues.map((issue) => `${issue.path.join('.') || 'document'}: ${issue.message}`);
     return { ok: false, problems: compatibility === 'same' ? problems : [...problems, versionAdvice(writer)] };
   }
-  const config = { ...parsed.data, rank: parsed.data.rank + process, peers: addresses(parsed.data) };
+  const startupSeconds = Math.ceil(hangLimitSeconds(parsed.data.startupSeconds, parsed.data.replacement?.passSeconds));
+  const config = { ...parsed.data, rank: parsed.data.rank + process, peers: addresses(parsed.data), startupSeconds };
   const problems = crossFieldProblems(config);
   return problems.length === 0 ? { ok: true, config, ignored: droppedFields(raw, config) } : { ok: false, problems };
 }

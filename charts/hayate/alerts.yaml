@@ -16,11 +16,14 @@ groups:
           description: "It will not be restarted automatically."
 
       - alert: HayateJobStalled
+        # The last condition lets a job with long passes take three of them.
         expr: |
           time() - max by (namespace, job_name) (hayate_job_progress_timestamp_seconds) > 900
             and on (namespace, job_name) hayate_job_phase{phase="Running"} == 1
             unless on (namespace, job_name) hayate_job_step == hayate_job_steps
             unless on (namespace, job_name) changes(hayate_micro_batches_total[15m]) > 0
+            unless on (namespace, job_name) time() - max by (namespace, job_name) (hayate_job_progress_timestamp_seconds)
+              < 3 * max by (namespace, job_name) (hayate_job_pass_seconds)
         labels:
           severity: warning
         annotations:

@@ -131,6 +131,11 @@ export const jobMetrics: readonly JobMetric[] = [
     read: ({ status }) => known(progressMs(status) / 1000),
   },
   {
+    name: 'hayate_job_pass_seconds',
+    help: 'The longest forward and backward pass of rank 0, as predicted or as recently measured.',
+    read: ({ status }) => known(status.progress?.passSeconds),
+  },
+  {
     name: 'hayate_job_loss',
     help: 'Mean loss over all ranks, as last reported by rank 0.',
     read: ({ status }) => known(status.progress?.loss),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { configVariable, workerConfig } from '@hayate/crds/worker-config.ts';
+import { configVariable, parseWorkerConfig, workerConfig } from '@hayate/crds/worker-config.ts';
 import { completeRestart, runningCluster, type SimulatedCluster } from './testing/simulated-cluster.ts';
 
 /** Worker i has the address 10.0.0.i, and runs on `nodes[i]` or else on its own node. */
@@ -35,6 +35,20 @@ function wait(cluster: SimulatedCluster, seconds: number): void {
 const notReady = { conditions: [{ type: 'Ready', status: 'False' }] };
 
 describe('pod replacement', () => {
+  it('waits three long passes for the survivors, and tells the new pod to do so', () => {
+    const cluster = running();
+    const time = new Date(cluster.nowMs).toISOString();
+    cluster.status.progress = { step: 1, totalSteps: 9, passSeconds: '2000', time };
+    kill(cluster, 'vgg-w1-a1');
+    for (const name of cluster.podNames) cluster.run(name, false);
+    wait(cluster, 5900);
+    assert.equal(cluster.status.failures?.length, 1);
+    const text = cluster.pod('vgg-w1-a2').spec.containers[0]?.env?.find(({ name }) => name === configVariable)?.value;
+    assert.partialDeepStrictEqual(parseWorkerConfig(text), { config: { startupSeconds: 6000 } });
+    wait(cluster, 200);
+    assert.equal(cluster.status.failures?.[0]?.reason, 'StartupTimeout');
+  });
+
   it('takes the same writes for 3 and 40 workers, while the survivors become unready and ready', () => {
     const [small, large] = [3, 40].map((replicas) => {
       const cluster = running(replicas);

@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { hangLimitSeconds } from '@hayate/crds/hang-limit.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
@@ -91,7 +92,9 @@ export function checkStartup(
   const outage = obstacle?.for !== 'Pod' && isSharedService(obstacle?.for) ? obstacle : undefined;
   if (outage && hasTrained(observed.status)) return waiting(outage);
   const progressMs = Date.parse(preparationOf(observed, !outage)?.time ?? '') || 0;
-  const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, progressMs));
+  // A survivor can rejoin only when its GPU has finished the queued passes.
+  const startupSeconds = hangLimitSeconds(seconds, recovery && Number(observed.status.progress?.passSeconds));
+  const leftMs = observed.timeLeft('startup', startupSeconds * 1000, Math.max(...times, progressMs));
   if (leftMs <= 0)
     return { kind: 'timedOut', termination: startupTimeout(observed, job, members, hasOtherImage, outage?.message) };
   if (outage) return waiting(outage, leftMs);

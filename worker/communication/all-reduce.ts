@@ -1,12 +1,13 @@
 import type { Arena } from './arena.ts';
 import type { KernelMemory } from './reduce/kernel.ts';
 import type { Route } from './schedule/routes.ts';
+import type { Timeout } from './timeout.ts';
 import type { Transfer } from './transfer-times.ts';
 import type { Connection } from './transport/connection.ts';
 import type { AllReducePlan, Order } from './types.ts';
 
 /** The all-reduce state that one thread sees. The threads of a rank share `memory`, but each has its own sockets. */
-export interface SharedAllReduce {
+export interface SharedAllReduce extends Timeout {
   plan: AllReducePlan;
   /** The number of plans that the ranks have opened before `plan`. */
   number: number;
@@ -16,7 +17,6 @@ export interface SharedAllReduce {
   routes: readonly Route[];
   /** This thread's connection to each rank; undefined for this rank. */
   connections: readonly (Connection | undefined)[];
-  timeoutMs: number;
   /** The bucket timings of each comm thread, followed by the compute thread's timings. See transfer-times.ts. */
   times: SharedArrayBuffer;
 }

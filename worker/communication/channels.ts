@@ -11,6 +11,7 @@ import { planRoutes } from './schedule/routes.ts';
 import type { SenderThreadData } from './sender-thread.ts';
 import { fromRecord, maxThreads, SharedState, toRecord } from './shared-state.ts';
 import { StallDetector } from './stall-detector.ts';
+import { currentTimeoutMs, type Timeout } from './timeout.ts';
 import { timesMemory } from './transfer-times.ts';
 import { chooseTransport, type Transport, type TransportSetting } from './transport/choose.ts';
 import { hasLargeBuffer } from './transport/connection.ts';
@@ -20,13 +21,12 @@ import { Mesh, type MeshOptions } from './transport/mesh.ts';
 import { Ring } from './transport/ring.ts';
 import type { AllReducePlan, LinkConstants } from './types.ts';
 
-export interface ChannelsOptions extends Omit<MeshOptions, 'fence'> {
+/** The timeout is the longest wait for a single message before the all-reduce fails. */
+export interface ChannelsOptions extends Omit<MeshOptions, 'fence'>, Timeout {
   channels: number;
   /** Defaults to 1. Ranks on the same host are consecutive. */
   ranksPerHost?: number;
   fence: Fence;
-  /** Maximum wait for a single message before the all-reduce fails. */
-  timeoutMs: number;
   connectTimeoutMs: number;
   transport?: TransportSetting;
   /** Whether sockets can buffer megabytes of unread data. Defaults to true for intra-host sockets only. */
@@ -104,7 +104,7 @@ export class Channels {
     this.transport = transport;
     this.#options = options;
     this.#mesh = mesh;
-    this.#stalls = new StallDetector(options.timeoutMs);
+    this.#stalls = new StallDetector(() => currentTimeoutMs(options));
     this.#channels = options.channels;
     this.endpoint = { port: mesh.port, channels: options.channels };
     process.on('exit', this.#resetConnections);
@@ -146,13 +146,13 @@ export class Channels {
   async open(plan: AllReducePlan): Promise<SharedAllReduce> {
     if (this.#failure !== undefined) throw this.#failure;
     await this.#stopThreads();
-    const { rank, timeoutMs } = this.#options;
+    const { rank, timeoutMs, minTimeoutMs } = this.#options;
     const routes = planRoutes(plan, this.#channels);
     const isShared = routes.some((route) => route.by === 'channels');
     const arena = layOutArena(plan, routes, isShared ? this.#channels : 0);
     const memory = sharedMemory(arena.bytes);
     const times = timesMemory(plan.buckets.length, arena.channels.length + 1);
-    const common = { plan, number: this.#plans++, rank, memory, arena, routes, timeoutMs, times };
+    const common = { plan, number: this.#plans++, rank, memory, arena, routes, timeoutMs, minTimeoutMs, times };
     const threads = arena.channels.flatMap((_, channel) =>
       this.#startCommThread(channel, { ...common, connections: this.#mesh.connections(firstThreadChannel + channel) }),
     );
@@ -290,7 +290,7 @@ export class Channels {
       if (stall === undefined) return;
       const { layer } = plan.buckets[stall.bucket]!;
       const step = state.firstStep + state.submitted(stall.bucket) - 1;
-      this.abort(timeoutError({ ...stall, layer, step }, timeoutMs));
+      this.abort(timeoutError({ ...stall, layer, step }, currentTimeoutMs(this.#options)));
     };
     this.#watchdog = setInterval(poll, Math.min(1000, Math.max(20, timeoutMs / 8))).unref();
   }

@@ -5,7 +5,8 @@ import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';
 import { usesPriority } from './schedule/launches.ts';
 import { shardingOf } from './schedule/sharding.ts';
-import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
+import { type FailureRecord, fromRecord, type SharedState, toRecord } from './shared-state.ts';
+import { currentTimeoutMs, type Timeout } from './timeout.ts';
 import { bucketWords, type Order } from './types.ts';
 
 /** Added to the compute thread's timeout, so that the main thread times out first and can name the stalled rank. */
@@ -13,7 +14,7 @@ const graceMs = 5000;
 
 /** Opens the all-reduce on a thread that may block, usually the compute thread. Training starts at `firstStep`. */
 export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce {
-  const { memory, arena, plan, routes, timeoutMs } = shared;
+  const { memory, arena, plan, routes } = shared;
   const thread = new CollectiveExecutor(shared, arena.channels.length);
   const { state, times } = thread;
   state.firstStep = firstStep;
@@ -40,17 +41,27 @@ export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce
     await(bucket) {
       const started = performance.now();
       if (routes[bucket]!.by === 'computeThread') orFail(state, () => small.reduceUntil(bucket));
-      const outcome = state.wait(bucket, timeoutMs + graceMs);
-      if (outcome === undefined) {
-        throw new AllReduceError(
-          'allReduceTimeout',
-          `the all-reduce of bucket ${bucket} timed out after ${timeoutMs / 1000} s`,
-        );
-      }
+      const outcome = awaitBucket(state, bucket, shared);
       if (outcome !== 'done') throw fromRecord(outcome);
       return (performance.now() - started) / 1000;
     },
   };
+}
+
+/** Blocks until `bucket` is reduced or has failed. The timeout may grow during the wait. */
+function awaitBucket(state: SharedState, bucket: number, timeout: Timeout): FailureRecord | 'done' {
+  for (let waitedMs = 0; ; ) {
+    const timeoutMs = currentTimeoutMs(timeout);
+    const leftMs = timeoutMs + graceMs - waitedMs;
+    if (leftMs <= 0)
+      throw new AllReduceError(
+        'allReduceTimeout',
+        `the all-reduce of bucket ${bucket} timed out after ${timeoutMs / 1000} s`,
+      );
+    const outcome = state.wait(bucket, leftMs);
+    if (outcome !== undefined) return outcome;
+    waitedMs += leftMs;
+  }
 }
 
 /** Runs the callback and propagates an AllReduceError to all threads. */

@@ -11,13 +11,13 @@ export interface Stall {
  * full timeout, these reports are followed from peer to peer, and the last rank in the chain is blamed.
  */
 export class StallDetector {
-  readonly #timeoutMs: number;
+  readonly #timeoutMs: () => number;
   /** For each thread: when its current wait began, and whether the other ranks have been told. */
   readonly #waits: ({ blocked: Blocked; sinceMs: number; isReported: boolean } | undefined)[] = [];
   /** For each rank: the peer that the rank last reported waiting for, and the time of that report. */
   readonly #reports = new Map<number, { peer: number; ms: number }>();
 
-  constructor(timeoutMs: number) {
+  constructor(timeoutMs: () => number) {
     this.#timeoutMs = timeoutMs;
   }
 
@@ -43,8 +43,8 @@ export class StallDetector {
         continue;
       }
       const waitedMs = nowMs - known.sinceMs;
-      if (waitedMs >= this.#timeoutMs) return { rank: this.#follow(blocked.peer, nowMs), bucket: blocked.bucket };
-      if (waitedMs >= this.#timeoutMs / 2 && !known.isReported) {
+      if (waitedMs >= this.#timeoutMs()) return { rank: this.#follow(blocked.peer, nowMs), bucket: blocked.bucket };
+      if (waitedMs >= this.#timeoutMs() / 2 && !known.isReported) {
         known.isReported = true;
         broadcast(blocked.peer);
       }
@@ -57,7 +57,7 @@ export class StallDetector {
     for (let rank = first; ; ) {
       passed.add(rank);
       const report = this.#reports.get(rank);
-      if (report === undefined || nowMs - report.ms > this.#timeoutMs || passed.has(report.peer)) return rank;
+      if (report === undefined || nowMs - report.ms > this.#timeoutMs() || passed.has(report.peer)) return rank;
       rank = report.peer;
     }
   }

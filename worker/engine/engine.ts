@@ -191,8 +191,16 @@ export interface Diagnostics {
 export interface AllReduceWatchdog {
   /** A flag in shared memory. Setting it to 1 from another thread aborts all waits within milliseconds. */
   cancelled: Int32Array;
-  /** The all-reduce fails with `allReduceTimeout` if no pending collective completes for this long. */
+  /**
+   * The all-reduce fails with `allReduceTimeout` if no collective completes for this long, although one waits only for
+   * other ranks. The rank's own computation does not count.
+   */
   timeoutMs: number;
+  /**
+   * Longer timeouts in shared memory, which may change at any time. See communication/timeout.ts. The all-reduce itself
+   * raises that of the passes to three times the computation that a collective has waited for.
+   */
+  minTimeoutMs: Int32Array;
 }
 
 export interface DevicePlace {

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { WorkerReport } from '@hayate/crds/worker-report.ts';
+import { currentTimeoutMs } from '../communication/timeout.ts';
 import type { Termination } from '../errors/termination.ts';
 import { type Context, times } from './context.ts';
 import { mayRejoin } from './group/may-rejoin.ts';
@@ -74,7 +75,10 @@ export class AttemptRunner {
         `${termination.message}; waiting for its replacement after step ${this.#telemetry.stepsDone}`,
       );
       this.#telemetry.lostPeer(termination);
-      const timeout = AbortSignal.timeout(1000 * config.startupSeconds);
+      // The GPU of each survivor first finishes the passes that it has queued.
+      const { minTimeoutMs } = build.compute.passes;
+      const startupMs = currentTimeoutMs({ timeoutMs: 1000 * config.startupSeconds, minTimeoutMs });
+      const timeout = AbortSignal.timeout(startupMs);
       const signal = AbortSignal.any([stopping, timeout]);
       try {
         await this.#tearDown(build, unwind, resources, signal);
@@ -82,7 +86,7 @@ export class AttemptRunner {
         this.#requireSoundGpu();
         build = new EarlyBuild(this.#context, this.#executables);
         resources = new AsyncDisposableStack();
-        await this.#awaitNext(retained, signal);
+        await this.#awaitNext(retained, Math.ceil(startupMs / 1000), signal);
       } catch (error) {
         const why = timeout.aborted || stopping.aborted ? 'no replacement arrived' : (error as Error).message;
         const explained = { ...termination, message: `${termination.message}; ${why}` };
@@ -99,9 +103,16 @@ export class AttemptRunner {
     signal: AbortSignal,
   ): Promise<void> {
     const closing = Promise.all([compute.close(), unwind.disposeAsync()]).then(() => resources.disposeAsync());
-    const timeout = sleep(1000 * this.#context.config.communication.timeoutSeconds, 'timeout', { signal });
+    const { minTimeoutMs } = compute.passes;
+    const timeoutMs = currentTimeoutMs({
+      timeoutMs: 1000 * this.#context.config.communication.timeoutSeconds,
+      minTimeoutMs,
+    });
+    const timeout = sleep(timeoutMs, 'timeout', { signal });
     if ((await Promise.race([closing, timeout])) === 'timeout')
-      throw new Error('the compute thread or a checkpoint write did not end within communication.timeoutSeconds');
+      throw new Error(
+        `the compute thread or a checkpoint write did not end within ${timeoutMs / 1000} s (communication.timeoutSeconds)`,
+      );
   }
 
   /**
@@ -115,12 +126,12 @@ export class AttemptRunner {
     throw new Error(`rank ${config.rank} cannot rejoin, because its GPU has faulted: ${fault}`);
   }
 
-  async #awaitNext({ announcements }: Retained, signal: AbortSignal): Promise<void> {
+  async #awaitNext({ announcements }: Retained, startupSeconds: number, signal: AbortSignal): Promise<void> {
     const { config, log } = this.#context;
     const { attempt } = await announcements.waitFor((latest) => latest.attempt > this.current, signal);
     this.#context = {
       ...this.#context,
-      config: { ...config, job: { ...config.job, attempt }, replacement: undefined },
+      config: { ...config, job: { ...config.job, attempt }, startupSeconds, replacement: undefined },
     };
     this.#telemetry = new Telemetry(this.#context);
     log.info(`rejoining in attempt ${attempt}`);

@@ -258,6 +258,10 @@ function stepEventHandler(
   { saver, shards, identity }: RendezvousResult,
 ): (event: StepEvent) => void {
   const { log, telemetry, compute, retained, failure, validations, startupPlan } = attempt;
+  const passEnded = () => {
+    telemetry.passTakes(compute.passes.longestSeconds);
+    retained.losses?.progressed();
+  };
   return (event) => {
     // Ignore events after a failure. Once a rank is lost, other GPUs may briefly continue with partially reduced
     // gradients, and their results must not be checkpointed.
@@ -266,12 +270,12 @@ function stepEventHandler(
       case 'step':
         startupPlan.stepped();
         telemetry.stepped(event);
-        retained.losses?.progressed();
+        passEnded();
         member.stepped(event.step, event.loss ?? Number.NaN, telemetry.stepTotals);
         if (event.warning !== undefined) log.warn(event.warning);
         return;
       case 'microBatch':
-        retained.losses?.progressed();
+        passEnded();
         return telemetry.microBatchEnded(event);
       case 'gradientNorm':
         return telemetry.recordGradientNorm(event.norm, event.step);

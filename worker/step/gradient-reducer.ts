@@ -68,13 +68,16 @@ export class CollectiveMeter {
   /** How often each bucket has been submitted. The array is in shared memory, so that the main thread can read it. */
   readonly submissions: Uint32Array;
   readonly #stalls: StallTimer;
+  readonly #onSubmit: (() => void) | undefined;
 
-  constructor(stalls: StallTimer, bucketCount: number) {
+  constructor(stalls: StallTimer, bucketCount: number, onSubmit?: () => void) {
     this.submissions = new Uint32Array(new SharedArrayBuffer(Uint32Array.BYTES_PER_ELEMENT * bucketCount));
     this.#stalls = stalls;
+    this.#onSubmit = onSubmit;
   }
 
   submitted(bucket: number): void {
+    this.#onSubmit?.();
     if (bucket < this.submissions.length) this.submissions[bucket]! += 1;
   }
 

@@ -238,10 +238,12 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
   const addressOf = (pod: Pod) => controlAddressOf(pod, job);
   const rank0 = survivors.find((pod) => indexOf(pod) === 0);
   const isFirst = index === Math.min(...replacedIn(recovery, attempt));
+  const passSeconds = Number(observed.status.progress?.passSeconds);
   return {
     groupAttempt: recovery.groupAttempt,
     survivors: (isFirst ? survivors : survivors.slice(0, 1)).map(addressOf),
     ...(rank0 && { rank0: addressOf(rank0) }),
+    ...(Number.isFinite(passSeconds) && { passSeconds }),
   };
 }
 

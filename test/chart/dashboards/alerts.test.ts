@@ -84,6 +84,13 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   'a step takes long, and its micro-batches complete': {
     series: { [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60', [`hayate_job_step{${bad}}`]: '1000x60' },
   },
+  'a pass takes 20 minutes, and none has ended for 50': {
+    series: { ...stalled, [`hayate_job_pass_seconds{${bad}}`]: '1200x60' },
+  },
+  'a pass takes 10 minutes, and none has ended for 50': {
+    series: { ...stalled, [`hayate_job_pass_seconds{${bad}}`]: '600x60' },
+    fires: 'HayateJobStalled',
+  },
   'it is suspended': {
     series: { ...stalled, [`hayate_job_phase{${bad},phase="Running"}`]: '0x60' },
   },

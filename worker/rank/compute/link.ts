@@ -22,6 +22,7 @@ import {
   type ToCompute,
   unpackMessage,
 } from './messages.ts';
+import { PassTimes } from './pass-times.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
@@ -67,6 +68,7 @@ export class ComputeLink {
   #over = false;
   #training: TrainingHandlers | undefined;
   readonly stopGate = openStopGate();
+  readonly passes = new PassTimes();
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
 
@@ -80,7 +82,7 @@ export class ComputeLink {
   }
 
   build(job: JobToBuild): Promise<IdentifiedBuild> {
-    return this.#request({ kind: 'build', ...job }, 'built');
+    return this.#request({ kind: 'build', ...job, minTimeoutMs: this.passes.minTimeoutMs }, 'built');
   }
 
   /** Replaces the result of {@link build}. Call it before {@link connect}. */
@@ -90,10 +92,11 @@ export class ComputeLink {
 
   /**
    * Connects this rank's GPU to its peers. All ranks must call it concurrently.
-   * @param timeoutMs timeout for connecting and for every later collective
+   * @param timeoutMs timeout for connecting and for every later collective, unless {@link passes} need longer
    */
   connect(uniqueId: Uint8Array, timeoutMs: number): Promise<Connected> {
-    return this.#request({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } }, 'connected');
+    const watch = { cancelled: this.#cancelled, timeoutMs, minTimeoutMs: this.passes.minTimeoutMs };
+    return this.#request({ kind: 'connect', uniqueId, watch }, 'connected');
   }
 
   /** Fills `request.state` with the initial training state, as of step 0. Calls must not overlap. */
@@ -202,6 +205,8 @@ export class ComputeLink {
     if (message.kind === 'failed') return this.#fail(new WorkerError(message));
     if (message.kind === 'storeRequest') return void this.#serveStore(message);
     if (isNotice(message)) return this.#handlers.onNotice(message);
+    if (message.kind === 'microBatch') this.passes.passEnded(message.seconds);
+    if (message.kind === 'step') this.passes.stepEnded(message.seconds);
     this.#training?.onEvent(message as StepEvent);
     if (message.kind === 'checkpoint' || message.kind === 'best') void this.#release();
   }

@@ -34,9 +34,10 @@ export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engin
  * rounds of `readBase` and `uploadBase` for the base model, `pin`, `start`, and `stop`.
  */
 export type ToCompute =
-  | ({ kind: 'build' } & JobToBuild)
   /** Plan and compile again, because some rank cannot use the Triton kernels for experts. The response is `built`. */
   | { kind: 'rebuildWithoutExpertKernels'; problem: string }
+  /** `minTimeoutMs` is that of PassTimes. */
+  | ({ kind: 'build'; minTimeoutMs: Int32Array } & JobToBuild)
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Fill the state with initial weights, unless a checkpoint is restored. The response is `initialized`. */

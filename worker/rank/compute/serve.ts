@@ -13,6 +13,7 @@ import {
 } from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';
 import { hasTwoLevels } from '../../communication/schedule/sharding.ts';
+import { currentTimeoutMs } from '../../communication/timeout.ts';
 import { bucketBytes } from '../../communication/types.ts';
 import {
   buildOptionsOf,
@@ -81,13 +82,13 @@ import { type InitializeRequest, initialize } from './initialize.ts';
 import {
   type FromCompute,
   type GradientAllReduce,
-  type JobToBuild,
   packMessage,
   type StartupProgress,
   type StoreRequest,
   type ToCompute,
   unpackMessage,
 } from './messages.ts';
+import { FirstPass } from './pass-times.ts';
 
 export interface ProgramAndEngine {
   program: TrainingProgram;
@@ -106,6 +107,7 @@ export function serveCompute(
   port.on('message', (message: ToCompute) => void compute.handle(unpackMessage(message)));
 }
 
+type Build = Extract<ToCompute, { kind: 'build' }>;
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
 
@@ -131,6 +133,7 @@ class Compute {
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
+  #firstPass: FirstPass | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
   #rowsStored: PromiseWithResolvers<void> | undefined;
   #pendingValidation: { canDefer: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
@@ -205,15 +208,16 @@ class Compute {
     }
   }
 
-  async #build({ config, engine: name, settings, engineWarnings }: JobToBuild): Promise<void> {
+  async #build({ config, engine: name, settings, engineWarnings, minTimeoutMs }: Build): Promise<void> {
     const { training, worldSize, memory } = config;
+    this.#firstPass = new FirstPass(minTimeoutMs, () => performance.now());
     const directory = programDirectory(process.env, process.cwd());
     this.#module = moduleFile(training.program, directory);
     const defined = await loadProgram(training.program, directory, training.seed);
     const parameters = parseJobParameters(defined, config, worldSize);
     const scheduled = withValidationSchedule(defined, parameters);
     const loaded = onlyEvaluates(config) ? forEvaluation(scheduled) : scheduled;
-    const reading = readData(config, directory, (message) => this.#post(message));
+    const reading = readData(config, directory, minTimeoutMs, (message) => this.#post(message));
     this.#data = reading;
     // The data thread computes the data's fingerprint while this thread traces and compiles.
     const fingerprinting = reading.then((data) => data.ask('fingerprint'));
@@ -365,7 +369,11 @@ class Compute {
     base.close();
     const hasPeers = config.worldSize > 1;
     const { plan } = allReduce.kind === 'host' ? allReduce.shared : allReduce;
-    const meter = hasPeers ? new CollectiveMeter(training.request.engine.stalls, plan.buckets.length) : undefined;
+    const meter = hasPeers
+      ? new CollectiveMeter(training.request.engine.stalls, plan.buckets.length, () =>
+          this.#firstPass?.allowForTimeSoFar(),
+        )
+      : undefined;
     if (meter !== undefined) this.#post({ kind: 'collectives', submissions: meter.submissions });
     const finished = await runTraining({
       training,
@@ -444,6 +452,9 @@ class Compute {
 
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
+    if (message.kind === 'phase' && message.phase === 'firstStep')
+      this.#firstPass?.begin(this.#requireBuilt().config.startupSeconds);
+    if (message.kind === 'step' || message.kind === 'microBatch') this.#firstPass?.end();
     if (message.kind === 'rowResults') this.#rowsStored = Promise.withResolvers();
     if (message.kind === 'checkpoint' || message.kind === 'best') this.#stateLock.acquire();
     this.#port.postMessage(packMessage(message));
@@ -454,6 +465,7 @@ class Compute {
 function readData(
   { training, rank, worldSize, communication, startupSeconds }: WorkerConfig,
   directory: string,
+  minTimeoutMs: Int32Array,
   post: (message: FromCompute) => void,
 ) {
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
@@ -462,8 +474,11 @@ function readData(
   // The operator gives up on the startup after half of `startupSeconds`. Time out just before that, at 45 %.
   const timeouts = {
     openMs: 450 * startupSeconds,
-    // 80 % of the all-reduce timeout, so that slow data is reported before the waiting peers time out.
-    batchMs: 800 * communication.timeoutSeconds,
+    // 80 % of the all-reduce timeout, so that slow data is reported before the waiting peers time out. If passes
+    // are long, the peers begin to wait a pass later, so the same timeout has that effect.
+    get batchMs() {
+      return currentTimeoutMs({ timeoutMs: 800 * communication.timeoutSeconds, minTimeoutMs });
+    },
     slowMs: 30_000,
     warn: (message: string) => post({ kind: 'warning', message }),
     onProgress: (tokenizedRows: number | undefined) =>

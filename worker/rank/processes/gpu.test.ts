@@ -41,7 +41,10 @@ describe('GPU assignment', () => {
     const mounts = { NVIDIA_VISIBLE_DEVICES: '/var/run/nvidia-container-devices' };
     assert.deepEqual(await gpusOf(mounts, { ...privileged, mountedNames: own.toSorted() }), own);
     const unknown = { NVIDIA_VISIBLE_DEVICES: 'void' };
-    assert.match(String(await gpusOf(unknown, privileged)), /sees all 5 GPUs .* remove privileged, or request all GPUs/);
+    assert.match(
+      String(await gpusOf(unknown, privileged)),
+      /sees all 5 GPUs .* remove privileged, or request all GPUs/,
+    );
     assert.deepEqual(await gpusOf(unknown, { ...privileged, listGpus: async () => own }), ['0', '1', '2']);
   });
 

@@ -44,7 +44,7 @@ export async function openBackend(attempt: Attempt, group: Group, built: BuildSu
 }
 
 async function openChannels(attempt: Attempt, group: Group, built: BuildSummary): Promise<Backend> {
-  const { config, environment, telemetry, failure } = attempt;
+  const { config, environment, telemetry, compute, failure } = attempt;
   const channels = await startChannels({
     ...listenAddress(environment, config.communication.port + 1 + (environment.process ?? 0)),
     channels: Math.max(
@@ -57,6 +57,7 @@ async function openChannels(attempt: Attempt, group: Group, built: BuildSummary)
     fence: { jobUid: config.job.uid, attempt: config.job.attempt },
     credentials: group.credentials,
     timeoutMs: config.communication.timeoutSeconds * 1000,
+    minTimeoutMs: compute.passes.minTimeoutMs,
     connectTimeoutMs: times.connectMs,
     transport: config.communication.transport,
   });

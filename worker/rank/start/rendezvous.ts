@@ -95,6 +95,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   const ranks = await meetRanks(attempt, parts);
   await requireDistinctBatches(attempt, group, build.identity.aspects['firstBatch'] ?? '');
   const connection = await connect(attempt, parts, ranks);
+  compute.passes.predict(predictedPassSeconds(connection));
+  telemetry.passTakes(compute.passes.longestSeconds);
 
   telemetry.enter('loading');
   const { built } = connection;
@@ -202,6 +204,11 @@ async function resume(
 
 function predictedStepSeconds({ built: { operations }, plan, constants }: Connection): number {
   return plan.worldSize === 1 ? computeSecondsOf(operations) : predictUpdate(operations, plan, constants).seconds;
+}
+
+function predictedPassSeconds(connection: Connection): number {
+  const { microBatches, packedPasses = microBatches } = connection.built;
+  return predictedStepSeconds(connection) / Math.max(1, Math.min(microBatches, packedPasses));
 }
 
 /** Tells the saver what checkpoints record. The state of another job is saved at once, as that job may be deleted. */

@@ -55,6 +55,7 @@ export interface Run {
   skippedSteps: number;
   /** The finished micro-batches of the running step, and the duration of the last one. Unset if there are none. */
   microBatch?: { done: number; seconds: number } | undefined;
+  passSeconds?: number;
   predictions?: Predictions;
   engine: EngineName;
   settings: EngineSettings;
@@ -405,6 +406,7 @@ export function workerReport(run: Run): WorkerReport {
     ...throughputOf(run),
     ...(isFinite(run.gradientNorm) && { gradientNorm: run.gradientNorm }),
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
+    ...(isFinite(run.passSeconds) && { passSeconds: run.passSeconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
     ...(run.straggler && { straggler: run.straggler }),
     ...(run.network && { network: run.network }),

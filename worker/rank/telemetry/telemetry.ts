@@ -384,6 +384,10 @@ export class Telemetry {
     });
   }
 
+  passTakes(passSeconds: number): void {
+    this.#run = { ...this.#run, passSeconds };
+  }
+
   microBatchEnded({ done, seconds }: MicroBatchDone): void {
     this.#run = { ...this.#run, microBatch: { done, seconds } };
   }

@@ -37,6 +37,22 @@ function recurrence(steps: number): Computation {
 type ResidualCase = Partial<{ rows: number; addendRows: number; readers: number; platform: Target['platform'] }>;
 
 describe('lowerComputation', () => {
+  it('sums FP8 products inexactly only in the forward pass', () => {
+    const precisionOf = (transposeB: boolean) => {
+      const values = [[16 + 64], [8, 16], [8, 16]].map((shape) => ({ shape, type: 'f32' as const }));
+      const call = {
+        kernel: 'Fp8MatMul',
+        inputs: { a: 1, b: 0 },
+        attrs: { shape: [16, 16], transposeB },
+        outputs: [2],
+      };
+      const computation = { values, parameters: [0, 1], calls: [call], results: [2], updates: [] };
+      const { text } = lowerComputation(computation, { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 });
+      return /dot_general.*precision (\w+)>.*f8E4M3FN/.exec(text)?.[1];
+    };
+    assert.deepEqual([precisionOf(false), precisionOf(true)], ['DEFAULT', 'HIGHEST']);
+  });
+
   it('fences the state of each iteration of a loop, but not two uses of a weight', () => {
     const fences = (steps: number) =>
       lowerComputation(recurrence(steps), target).text.split('optimization_barrier').length - 1;

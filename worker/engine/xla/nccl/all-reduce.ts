@@ -1,3 +1,4 @@
+import { currentTimeoutMs } from '../../../communication/timeout.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import { AllReduceError } from '../../../errors/all-reduce-error.ts';
 import { EngineError } from '../../../errors/engine-error.ts';
@@ -63,8 +64,10 @@ export class NcclAllReduce implements DeviceAllReduce {
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
     // Make the kernels of all communicators start in launch order, so that concurrent communicators cannot deadlock.
     if (ranksPerPod > 0) addon.setEnvironment('NCCL_LAUNCH_ORDER_IMPLICIT', '1');
-    const { cancelled, timeoutMs } = watch;
-    this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, ranksPerPod));
+    const { cancelled, timeoutMs, minTimeoutMs } = watch;
+    this.#attempt(() =>
+      this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, ranksPerPod, minTimeoutMs),
+    );
   }
 
   allocate(types: readonly CommunicationBuffer[]): Handle[] {
@@ -191,7 +194,7 @@ export function translateError(
       return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
     case 'DEADLINE_EXCEEDED': {
       // Blame no rank. This rank timed out while waiting for another rank, and it cannot tell which rank is late.
-      const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
+      const seconds = membership === undefined ? 0 : currentTimeoutMs(membership.watch) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`
         : `rank ${rank} waited for the others, so look at their logs and at the network between their nodes, or raise communication.timeoutSeconds if their steps take that long`;

@@ -1,6 +1,7 @@
 #include "collectives/communicator.h"
 
 #include <algorithm>
+#include <limits>
 #include <utility>
 #include <vector>
 
@@ -16,6 +17,8 @@ constexpr std::chrono::milliseconds kWatchInterval{5};
 constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
 // If the thread of Run() has not checked for cancellation for this long, the watchdog treats it as blocked.
 constexpr std::chrono::milliseconds kBlockedDuration{250};
+// See crds/hang-limit.ts.
+constexpr int kPassesPerLimit = 3;
 
 }  // namespace
 
@@ -113,7 +116,10 @@ void Communicator::WatchThread() {
     const bool is_cancelled = blocked > kBlockedDuration && (*membership_.cancelled != 0 || is_closed_);
     lock.unlock();
     if (is_cancelled) return Fail(Failure(Code::kCancelled, "the operation was cancelled"));
-    if (blocked > membership_.timeout) return Fail(Failure(Code::kDeadlineExceeded, "the all-reduce did not complete"));
+    // Loading a kernel also waits for this rank's own computation, whose length is unknown in the first pass.
+    const int32_t min_blocked_ms = *membership_.min_blocked_ms;
+    const auto limit = std::max(Timeout(), std::chrono::milliseconds(min_blocked_ms));
+    if (blocked > limit) return Fail(Failure(Code::kDeadlineExceeded, "the all-reduce did not complete"));
     std::this_thread::sleep_for(kWatchInterval);
     lock.lock();
   }
@@ -171,13 +177,14 @@ void Communicator::Enqueue(const Queued& queued) {
   const auto address = reinterpret_cast<cuda::Pointer>(launch.address);
   const size_t bytes = launch.elements * nccl::BytesOf(launch.type);
   if (ready != nullptr) Check(driver_.stream_wait(stream, ready, 0), what);
+  const cuda::Event computed = ready == nullptr ? nullptr : progress_events_.Record(stream);
   if (launch.host != nullptr) Check(driver_.to_device(address, launch.host, bytes, stream), what);
   if (launch.started != nullptr) Check(driver_.event_record(launch.started.get(), stream), what);
   if (bytes > 0) Call(launch, stream);
   if (launch.ended != nullptr) Check(driver_.event_record(launch.ended.get(), stream), what);
   if (launch.host != nullptr) Check(driver_.to_host(launch.host, address, bytes, stream), what);
   Check(driver_.event_record(done, stream), what);
-  channel.pending.push_back(progress_events_.Record(stream));
+  channel.pending.push_back({computed, progress_events_.Record(stream)});
   {
     const Lock lock(mutex_);
     if (ready != nullptr) events_.Release(ready);
@@ -269,15 +276,38 @@ void Communicator::Watch() {
 }
 
 void Communicator::WatchProgress() {
-  for (Channel* const channel : {&main_, &local_}) {
-    while (!channel->pending.empty() && progress_events_.IsComplete(channel->pending.front())) {
-      progress_events_.Release(channel->pending.front());
-      channel->pending.pop_front();
-      progressed_ = Clock::now();
-    }
-  }
+  const bool main_waits = WaitsForPeers(main_);
+  const bool local_waits = WaitsForPeers(local_);
   if (main_.pending.empty() && local_.pending.empty()) progressed_ = Clock::now();
-  ThrowIfTimedOut(progressed_, "the all-reduce did not complete");
+  if (!main_waits && !local_waits) unblocked_ = Clock::now();
+  ThrowIfTimedOut(std::max(progressed_, unblocked_), "the all-reduce did not complete");
+}
+
+bool Communicator::WaitsForPeers(Channel& channel) {
+  for (; !channel.pending.empty(); channel.pending.pop_front()) {
+    auto& [computed, done] = channel.pending.front();
+    if (computed != nullptr) {
+      if (!progress_events_.IsComplete(computed)) return false;
+      progress_events_.Release(std::exchange(computed, nullptr));
+      AllowFor(unblocked_ - progressed_);
+    }
+    if (!progress_events_.IsComplete(done)) return true;
+    progress_events_.Release(done);
+    progressed_ = Clock::now();
+  }
+  return false;
+}
+
+void Communicator::AllowFor(Clock::duration computation) {
+  const int64_t limit_ms = kPassesPerLimit * std::chrono::duration_cast<std::chrono::milliseconds>(computation).count();
+  if (limit_ms <= Timeout().count()) return;
+  const int64_t longest_ms = std::numeric_limits<int32_t>::max();
+  __atomic_store_n(membership_.min_timeout_ms, static_cast<int32_t>(std::min(limit_ms, longest_ms)), __ATOMIC_RELAXED);
+}
+
+std::chrono::milliseconds Communicator::Timeout() const {
+  const std::chrono::milliseconds of_passes{__atomic_load_n(membership_.min_timeout_ms, __ATOMIC_RELAXED)};
+  return std::max(membership_.timeout, of_passes);
 }
 
 void Communicator::ThrowIfCancelled() {
@@ -288,7 +318,7 @@ void Communicator::ThrowIfCancelled() {
 }
 
 void Communicator::ThrowIfTimedOut(Clock::time_point since, const char* what) const {
-  if (Clock::now() - since > membership_.timeout) throw Failure(Code::kDeadlineExceeded, what);
+  if (Clock::now() - since > Timeout()) throw Failure(Code::kDeadlineExceeded, what);
 }
 
 }  // namespace hayate

@@ -27,6 +27,10 @@ struct Membership {
   // Set to 1 by another JavaScript thread to cancel all collectives.
   const volatile int32_t* cancelled;
   std::chrono::milliseconds timeout;
+  // A longer timeout that follows the job's passes. Another JavaScript thread sets it after each pass.
+  int32_t* min_timeout_ms;
+  // A longer timeout for the time in which XLA loads a kernel. It is 0 once a pass has been measured.
+  const volatile int32_t* min_blocked_ms;
 };
 
 // All collectives run in place, and reductions are sums. The i-th rank of a group owns shard i. Broadcasts come from
@@ -77,10 +81,16 @@ class Communicator {
     cuda::Event ready, done;
   };
 
+  struct Pending {
+    // Completes when this rank has computed the collective's input. Null once that is known.
+    cuda::Event computed;
+    cuda::Event done;
+  };
+
   struct Channel {
     GpuPriorityStream stream;
-    // One CUDA event for each collective that may still be running, oldest first.
-    std::deque<cuda::Event> pending;
+    // The collectives that may still be running, oldest first.
+    std::deque<Pending> pending;
   };
 
   void Run();
@@ -101,8 +111,14 @@ class Communicator {
   void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
-  // Throws if no collective has completed within the timeout. The timeout is per collective, not for the whole queue.
+  // Throws if no collective has completed within the timeout. The timeout is per collective, not for the whole queue,
+  // and begins when this rank has computed its part. If a rank's computation hangs, its peers time out.
   void WatchProgress();
+  // Removes the completed collectives. Returns whether the oldest one that is left waits for other ranks.
+  bool WaitsForPeers(Channel& channel);
+  // Lets the peers take three times as long as this rank has taken for a computation.
+  void AllowFor(Clock::duration computation);
+  std::chrono::milliseconds Timeout() const;
   void ThrowIfCancelled();
   void ThrowIfTimedOut(Clock::time_point since, const char* what) const;
 
@@ -125,6 +141,8 @@ class Communicator {
   GpuEvents progress_events_;
   // The last time that a collective completed, or that no collective was pending.
   Clock::time_point progressed_;
+  // The last time that no collective waited for other ranks.
+  Clock::time_point unblocked_;
   nccl::Communicator communicator_ = nullptr;
   // Null unless `membership_.ranks_per_pod` is positive.
   nccl::Communicator within_pod_ = nullptr, between_pods_ = nullptr;

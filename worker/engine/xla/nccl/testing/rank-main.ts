@@ -1,6 +1,7 @@
 /** Process entry point of one rank in all-reduce.test.ts. */
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
+import { sharedTimeouts } from '../../../../communication/timeout.ts';
 import type { Bucket, Phase } from '../../../../communication/types.ts';
 import { CollectiveMeter, DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
 import { calibrateDevices } from '../../../connect-devices.ts';
@@ -29,7 +30,11 @@ const commands = {
   uniqueId: () => allReduce.getUniqueId(),
   connect(uniqueId: Uint8Array, worldSize: number, timeoutMs: number, ranksPerPod?: number) {
     cancelled = new Int32Array(new SharedArrayBuffer(4));
-    allReduce.connect(uniqueId, { rank, worldSize, ranksPerPod }, { cancelled, timeoutMs });
+    allReduce.connect(
+      uniqueId,
+      { rank, worldSize, ranksPerPod },
+      { cancelled, timeoutMs, minTimeoutMs: sharedTimeouts() },
+    );
   },
   calibrate: (worldSize: number) => calibrateDevices(client, allReduce, worldSize, 0),
   /** Uses another thread, because this one may be blocked by then. */

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict';
+import { cpSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { emulatorVariables } from '../../../worker/engine/xla/testing/emulated-gpu/emulator.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
+import { complete, exitsOf, outputs } from '../outcomes.ts';
+import { range, type WorkerGroupOptions } from '../worker-group.ts';
+import { EmulatedGpuRig } from './rig.ts';
+
+/* No prediction knows how slow these GPUs are, so the first pass is neither predicted nor measured. */
+describe('emulated GPUs whose pass is longer than the timeout', function () {
+  this.timeout(1_800_000);
+  let rig: EmulatedGpuRig;
+  beforeEach(() => void (rig = new EmulatedGpuRig()));
+  afterEach(() => rig.close());
+
+  const timeoutSeconds = 10;
+  const twoPasses = { worldSize: 2, globalBatchSize: 4, microBatchSize: 1, steps: 2 };
+
+  /** @param executionMs the time of each execution, by rank */
+  async function slow(job: WorkerGroupOptions, executionMs: readonly number[]): Promise<WorkerGroupOptions> {
+    const options = await rig.onGpus({ ...twoPasses, timeoutSeconds, ...job }, { delayMs: 0 });
+    const envByWorker = executionMs.map((each, rank) => ({
+      ...options.envByWorker?.[rank],
+      ...emulatorVariables({ executionMs: each }),
+    }));
+    return { ...options, envByWorker };
+  }
+
+  for (const sharding of ['None', 'Full'] as const) {
+    it(`finish with sharding ${sharding} @native @slow`, async () => {
+      await complete(rig, await slow({ sharding, steps: 1 }, [11_000, 11_000]));
+    });
+
+    it(`stop with a checkpoint in the middle, with unequal rows and speeds and sharding ${sharding} @long`, async () => {
+      const job = { sharding, globalBatchSize: 3, steps: 20, gracePeriodSeconds: 1200 };
+      const workers = rig.start(await slow(job, [7000, 11_000]));
+      await workers[0]!.waitForOutput(/from step 0 to/);
+      await sleep(20_000);
+      workers[1]!.signal('SIGTERM');
+      const stopped = [
+        [10, 1],
+        [143, 1],
+      ];
+      assert.deepEqual(await exitsOf(workers), stopped, outputs(workers));
+      const resumed = await complete(rig, await slow({ ...job, attempt: 2 }, [0, 0]));
+      assert.match(outputs(resumed.workers), /from step [1-9] to/);
+      assert.equal(resumed.digest, (await complete(rig, await slow({ ...job, jobUid: 'undisturbed' }, [0, 0]))).digest);
+    });
+
+    it(`finish with unequal packed rows and sharding ${sharding} @long`, async () => {
+      const model = path.join(rig.directory, 'model');
+      cpSync(fixture('llama3'), model, { recursive: true });
+      const data = path.join(rig.directory, 'data.jsonl');
+      const rows = range(8).map((at) => JSON.stringify({ text: 'one two three '.repeat(at % 4 === 0 ? 4 : 1) }));
+      writeFileSync(data, rows.join('\n'));
+      const parameters = { model, data, sequenceLength: 32, validationSplit: 0 };
+      const job = { program: { builtin: 'causal-lm' }, parameters, sharding, microBatchSize: 2, steps: 1 } as const;
+      const { reports } = await complete(rig, await slow({ ...job, globalBatchSize: 8 }, [7000, 11_000]));
+      assert.ok(reports[0]!.trained.seconds > 2 * timeoutSeconds);
+    });
+  }
+
+  it('find a rank whose GPU hangs in its first pass @native @slow', async () => {
+    const workers = rig.start(await slow({ sharding: 'None' }, [0, 3_600_000]));
+    const { termination } = await workers[0]!.ended;
+    assert.equal(termination?.class, 'allReduceTimeout', outputs(workers));
+    assert.ok(Number(/within ([\d.]+) s/.exec(termination.message)?.[1]) < 120, termination.message);
+  });
+
+  it('find a rank that hangs among long passes, after three of them @native @slow', async () => {
+    const parameters = { fault: { rank: 1, step: 2, kind: 'hang' } };
+    const workers = rig.start(await slow({ sharding: 'None', steps: 9, parameters }, [5000, 5000]));
+    const blamed = (await exitsOf(workers)).map(([, rank]) => rank);
+    assert.deepEqual(blamed, [1, 1], outputs(workers));
+    assert.ok(
+      Number(
+        /has not yielded the batch of step 3 in ([\d.]+) s$/.exec((await workers[1]!.ended).termination!.message)?.[1],
+      ) >= 15,
+      outputs(workers),
+    );
+  });
+});
