@@ -509,7 +509,7 @@ spec:
                       format: int32
                     timeoutSeconds:
                       type: integer
-                      description: All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this. If three forward and backward passes take longer, as predicted or as measured, they are the timeout.
+                      description: All-reduce timeout. If a rank waits this long for a peer, the attempt fails and the missing rank is reported. Loading a batch can take 80 % of this. Both limits are at least three forward and backward passes, as predicted or as measured, and at least one step.
                       default: 120
                       minimum: 1
                       maximum: 86400

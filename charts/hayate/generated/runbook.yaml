@@ -13,8 +13,9 @@ HayateJobFailed: |-
   - `DependencyFailed`: a job that it depends on has failed.
   - `DeadlineExceeded`: raise the `activeDeadlineSeconds` that the message names.
 HayateJobStalled: |-
-  **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes. This is unusual: if
-  the network or the data stalls, the job restarts within `communication.timeoutSeconds`, which is 120 s by default.
+  **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes, or for three times
+  `status.progress.passSeconds` if that is longer. This is unusual: if the network or the data stalls, the job restarts
+  within `communication.timeoutSeconds`, which is 120 s by default, or within those three passes.
 
   **Mitigation.** Check whether the job has a much longer timeout, and read the workers' logs to see what they are doing.
   If the workers wait for their data, restore access to the data. If the job does not continue, suspend and resume it. A
