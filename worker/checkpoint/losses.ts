@@ -1,4 +1,4 @@
-/* What a job knows about its lost workers, and how often it therefore saves. See docs/design/state-and-checkpoints.md. */
+/* A job's lost workers, and how often it therefore saves. See docs/design/state-and-checkpoints.md. */
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import { z } from 'zod';
 import type { Termination } from '../errors/termination.ts';

@@ -83,7 +83,7 @@ export interface RunRequest {
   snapshotBuffer?: SnapshotBuffer | undefined;
   checkpointEverySteps: number;
   checkpointEverySeconds?: number | undefined;
-  /** On rank 0, the plan for the next extra checkpoint. Each checkpoint clears it, and the end of its write renews it. */
+  /** On rank 0, the next extra checkpoint. Each checkpoint clears it, and the end of its write renews it. */
   extraCheckpoint?: { next: ExtraCheckpoint | undefined } | undefined;
   /** How long a regular checkpoint may wait for the write of an extra one. It must not make a collective time out. */
   maxCheckpointWaitMs?: number | undefined;

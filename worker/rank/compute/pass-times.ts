@@ -1,7 +1,7 @@
 import { hangLimitSeconds } from '@hayate/crds/hang-limit.ts';
 import { minimums, sharedTimeouts } from '../../communication/timeout.ts';
 
-/** A pass includes its waits. It is forgotten after this many others, so that one stall does not lengthen a limit for good. */
+/** A pass includes its waits. It is forgotten after this many others, so that a stall has no lasting effect. */
 const rememberedPasses = 100;
 
 /** Follows how long a rank's passes take, so that no limit mistakes them for a hang. */
