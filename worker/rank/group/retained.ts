@@ -12,8 +12,8 @@ import { Announcements } from '../../membership/recovery/announcements.ts';
 import { serveRecovery } from '../../membership/recovery/service.ts';
 import type { Context } from '../context.ts';
 import { type Environment, listenAddress } from '../environment.ts';
-import type { LossTracker } from '../state/loss-tracker.ts';
 import { WorkerError } from '../termination.ts';
+import type { LossTracker } from './loss-tracker.ts';
 import { holdsSnapshots, SnapshotHolder } from './snapshot-holder.ts';
 
 /** Everything that a rank's process keeps when the job restarts, that is, from one attempt to the next. */

@@ -1,11 +1,11 @@
 /* Connects the job's losses, the training loop that takes the checkpoints, and the saver that writes them. */
-import { defaultStorage } from '../../io/storage/open-storage.ts';
-import type { Attempt } from '../attempt.ts';
-import type { StepEvent } from '../compute/link.ts';
-import { jobStorage } from './job-storage.ts';
-import { LossTracker } from './loss-tracker.ts';
-import { checkpointDirectory } from './restore.ts';
-import type { Saver } from './saver.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import type { Attempt } from './attempt.ts';
+import type { StepEvent } from './compute/link.ts';
+import { LossTracker } from './group/loss-tracker.ts';
+import { jobStorage } from './state/job-storage.ts';
+import { checkpointDirectory } from './state/restore.ts';
+import type { Saver } from './state/saver.ts';
 
 /** On rank 0, before training: counts the loss that has ended the previous attempt, if any. Throws StorageError. */
 export async function beginExtraCheckpoints(attempt: Attempt, isFromSnapshot: boolean): Promise<void> {
