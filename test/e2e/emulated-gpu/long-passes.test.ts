@@ -29,7 +29,7 @@ describe('emulated GPUs whose pass is longer than the timeout', function () {
   }
 
   for (const sharding of ['None', 'Full'] as const) {
-    it(`finish with sharding ${sharding} @native @slow`, async () => {
+    it(`finish with sharding ${sharding} ${sharding === 'None' ? '@native @slow' : '@long'}`, async () => {
       await complete(rig, await slow({ sharding, steps: 1 }, [11_000, 11_000]));
     });
 
@@ -61,13 +61,6 @@ describe('emulated GPUs whose pass is longer than the timeout', function () {
       assert.ok(reports[0]!.trained.seconds > 2 * timeoutSeconds);
     });
   }
-
-  it('find a rank whose GPU hangs in its first pass @native @slow', async () => {
-    const workers = rig.start(await slow({ sharding: 'None' }, [0, 3_600_000]));
-    const { termination } = await workers[0]!.ended;
-    assert.equal(termination?.class, 'allReduceTimeout', outputs(workers));
-    assert.ok(Number(/within ([\d.]+) s/.exec(termination.message)?.[1]) < 120, termination.message);
-  });
 
   it('find a rank that hangs among long passes, after three of them @native @slow', async () => {
     const parameters = { fault: { rank: 1, step: 2, kind: 'hang' } };

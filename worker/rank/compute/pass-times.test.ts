@@ -33,7 +33,7 @@ describe('the timeout that follows the passes', () => {
     };
     passes.predict(50);
     assert.equal(secondsAfter(1000), 150);
-    first.begin(900);
+    first.begin(120);
     assert.deepEqual([secondsAfter(10), secondsAfter(90)], [150, 300]);
     first.end();
     assert.equal(secondsAfter(1000), 300);

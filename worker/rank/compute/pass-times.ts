@@ -66,10 +66,10 @@ export class FirstPass {
     this.#clock = clock;
   }
 
-  /** @param startupSeconds limits the wait for a kernel, which loads only after all queued computation */
-  begin(startupSeconds: number): void {
+  /** A kernel loads only after all queued computation, so that wait is timed as if a pass took `timeoutSeconds`. */
+  begin(timeoutSeconds: number): void {
     this.#startMs = this.#clock();
-    Atomics.store(this.#minTimeoutMs, minimums.kernelLoad, Math.min(1000 * startupSeconds, 2 ** 31 - 1));
+    Atomics.store(this.#minTimeoutMs, minimums.kernelLoad, 1000 * hangLimitSeconds(0, timeoutSeconds));
   }
 
   /** Call once the pass has been measured. */

@@ -453,7 +453,7 @@ class Compute {
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
     if (message.kind === 'phase' && message.phase === 'firstStep')
-      this.#firstPass?.begin(this.#requireBuilt().config.startupSeconds);
+      this.#firstPass?.begin(this.#requireBuilt().config.communication.timeoutSeconds);
     if (message.kind === 'step' || message.kind === 'microBatch') this.#firstPass?.end();
     if (message.kind === 'rowResults') this.#rowsStored = Promise.withResolvers();
     if (message.kind === 'checkpoint' || message.kind === 'best') this.#stateLock.acquire();
