@@ -147,6 +147,14 @@ describe("compiling the experts' kernels without a GPU @e2e @linux", function ()
       it(`fits the shared memory of the ${name} with LoRA of rank ${rank} @long`, () =>
         assertCompiles({ ...qwen3, ...loraOf(rank) }, name));
 
+  it('compiles them inside a loop over chunks of rows @long', async () => {
+    const target = devicelessTarget(settings, gpuNamed('h100'), withPlugin);
+    const planned = await planTraining({ ...requestOf({ ...qwen3, ...loraOf(16) }), rowChunks: 4 }, target);
+    const outsideLoops = planned.graph.nodes.flatMap((node) => computationOf(node).calls);
+    assert.ok(kernelCountOf(planned) >= 12);
+    assert.ok(outsideLoops.every(({ attrs }) => !attrs['usesTriton']));
+  });
+
   for (const [method, options] of Object.entries({ 'full training': {}, LoRA: loraOf(16) }))
     it(`needs no more than the estimate with ordinary ops and ${method} @long`, () =>
       assertCompiles({ ...qwen3, ...options }, 'h100', { expertKernels: false }));
