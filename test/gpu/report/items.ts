@@ -75,7 +75,6 @@ const bfloat16Tests = [
 
 /** The short tests that others build on come first. */
 const passedTests: readonly Item[] = [
-  tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
   tests('quantization', /^block quantization/, 120),
   tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
   tests('experts', /mixture of experts/, 420),
@@ -87,11 +86,15 @@ const passedTests: readonly Item[] = [
   tests('restarts', /share a GPU @gpu are (bitwise identical|reproducible)/, 600, { minMemoryGiB: 20 }),
   tests('sharded-llama', /exports a random Llama/, 420, { ...peft, minMemoryGiB: 100 }),
   tests('lora', /^the chat example.* with q?lora on/, 480),
-  tests('faults', /^after a fault, ranks that share a GPU/, 420),
   tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
   tests('fp8', /^(FP8 kernels|the chat example.* with (sharded-)?fp8 on)/, 420),
   tests('packed-rows', /^packed rows of an encoder/, 240),
   tests('long-sequences', /^the techniques for long sequences/, 480, { minMemoryGiB: 70 }),
+];
+
+const failedTests: readonly Item[] = [
+  tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
+  tests('faults', /^after a fault, ranks that share a GPU/, 420),
 ];
 
 const expertKernelTests = tests('expert-kernels', /^the Triton kernels for experts/, 300);
@@ -109,7 +112,7 @@ const longSequence = (name: string, budget: string, minMemoryGiB: number, timeou
     },
   );
 
-const claimed = [expertKernelTests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
+const claimed = [expertKernelTests, ...failedTests, fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
   'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
 );
 
@@ -126,6 +129,7 @@ export const items: readonly Item[] = [
     'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
     peft,
   ),
+  ...failedTests,
   longSequence('llama-8b-80k', '20275Mi', 22, 900),
   ownRun('llama-8b-fp8-one-copy', 'llama-8b-fp8', '11Gi', 16),
   fiveKills,

@@ -26,7 +26,7 @@ function sharedMemoryOf(computeCapability: number): 'large' | 'medium' | 'small'
   return computeCapability === 8 ? 'medium' : 'small';
 }
 
-/** The first row was the fastest on an H200. The others have not been timed. */
+/** The first row was the fastest for a similar kernel on an H200. The others have not been timed. */
 const wideProducts = {
   large: { columns: 256, depth: 64, warps: 8, stages: 4 },
   medium: { columns: 256, depth: 64, warps: 8, stages: 3 },
