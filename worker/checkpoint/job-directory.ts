@@ -15,6 +15,7 @@ import { removeOrphans } from './shard-files.ts';
  *   model/                         the exported model, once a later job of the same name has replaced it
  *   report.html                    the report with the sample completions and the worst rows, which quote the data
  *   rows.jsonl                     the result of each row in the last validation
+ *   trained-rows.bin               a hash of each trained row (trained-rows-file.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/step-N.extra         if present, checkpoint N was saved only because the job has lost workers
  *   <attempt>/best.safetensors     the model with the best validation result
