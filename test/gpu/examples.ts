@@ -129,8 +129,8 @@ export async function planExample(
   }
 }
 
-/** The sizes of the pools that {@link assertFitsItsPool} tries differ by this factor. */
-const resolution = 0.998;
+/** {@link assertFitsItsPool} shrinks the pool in steps of one such part, so that one size is exactly 1 % smaller. */
+const poolParts = 500;
 
 /**
  * Asserts that a job's account is within its GPU, and that its allocations succeed in its pool and in every one that is
@@ -141,7 +141,8 @@ export function assertFitsItsPool(planned: PlannedTraining, target: PlanTarget):
   const account = planned.memoryAccount!;
   const requests = requestsOf({ ...planned, evaluation: planned.validation?.evaluation }, target.bytesOf);
   let smallestBytes = Infinity;
-  for (let bytes = account.poolBytes; fitsPool(requests, bytes); bytes *= resolution) smallestBytes = bytes;
+  const bytesAfter = (steps: number) => (1 - steps / poolParts) * account.poolBytes;
+  for (let steps = 0; fitsPool(requests, bytesAfter(steps)); steps++) smallestBytes = bytesAfter(steps);
   const liveBytes = plannedPeakBytes(planned);
   const replayed = `${formatBytes(liveBytes)} are live, and the replay needs ${formatBytes(smallestBytes)}`;
   const sizes = `${describeAccount(account)}; ${replayed}`;
