@@ -4,8 +4,8 @@ import { elementsOf } from './tensor.ts';
 
 /*
  * On XLA, a grouped matmul splits its input rows into blocks of a static size. All rows of a block belong to one group,
- * such as one expert. With ordinary ops, larger blocks need fewer copies of the weights, but waste more rows on padding.
- * The Triton kernels copy nothing, and their blocks are called tiles.
+ * such as one expert. With ordinary ops, larger blocks need fewer copies of the weights, but waste more rows on
+ * padding. The Triton kernels copy nothing, and their blocks are called tiles.
  */
 
 /** The planner sets this attribute on the grouped matmuls that run as Triton kernels. */

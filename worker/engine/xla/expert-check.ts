@@ -17,7 +17,7 @@ const minAssignments = 3.5 * tileRows;
 /** A prime that shuffles the assignments. */
 const stride = 7919;
 
-/** The largest allowed difference, as a share of the largest result. The last bit of bfloat16 is worth up to 1 / 128. */
+/** The largest allowed difference, as a share of the largest result. The last bit of bfloat16 is up to 1 / 128. */
 const tolerance = 1 / 48;
 
 const maxMessageLength = 300;

@@ -6,7 +6,7 @@ import { elementsOf } from '../../../tensor.ts';
  * kernel accesses memory outside of its buffers, or writes an element twice.
  */
 
-/** Integers, floats and pointers are all held as doubles. A pointer is its buffer's index × `bufferSpan` + an offset. */
+/** All values are held as doubles. A pointer is its buffer's index × `bufferSpan` + an offset. */
 interface Block {
   shape: readonly number[];
   data: Float64Array;
