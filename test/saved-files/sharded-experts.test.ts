@@ -27,6 +27,7 @@ describe('A fully sharded job with experts that release 0.9.0 has saved in its m
     const expected = await weightsIn(path.join(saved, 'export'));
     const actual = await weightsIn(path.join(volume, 'models/default/experts'));
     assert.deepEqual(Object.keys(actual), Object.keys(expected));
-    for (const [key, { data }] of Object.entries(actual)) assert.ok(relativeError(data, expected[key]!.data) < 1e-3, key);
+    for (const [key, { data }] of Object.entries(actual))
+      assert.ok(relativeError(data, expected[key]!.data) < 1e-3, key);
   });
 });

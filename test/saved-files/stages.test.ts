@@ -1,14 +1,17 @@
 import assert from 'node:assert/strict';
-import { cpSync, globSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, mkdtempSync, readFileSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { version } from '@hayate/crds/version.ts';
+import { readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { fixtures, hayate } from './saved-jobs.ts';
 
 /* In text-jobs/, release 0.8.0 has trained the adapter `stage` on the whole model of `chats`. */
 const saved = path.join(import.meta.dirname, 'text-jobs');
 /* In replaced-models/, 0.9.0 has run `chats`, `stage` and `chats` again. It has merged `stage` before that last run. */
 const replaced = path.join(import.meta.dirname, 'replaced-models');
+/* In rerun/, release 0.9.0 has run the same three jobs. `stage` has its checkpoint of step 3, and its final adapter. */
+const rerun = path.join(import.meta.dirname, 'rerun');
 const root = path.resolve(import.meta.dirname, '../..');
 const readJson = (file: string) => JSON.parse(readFileSync(file, 'utf8'));
 
@@ -58,6 +61,37 @@ describe('A stage whose first job runs again', () => {
     const orphan = readJson(path.join(await exportStage('orphan', '--adapter'), 'adapter_config.json'));
     assert.equal(orphan.base_model_name_or_path, volume(first, 'model'));
     await assert.rejects(exportStage('failed', '--merge'), new RegExp(`${first}/model, but its file \\S+ is missing`));
+  });
+
+  it('resumes from release 0.9.0 to the same adapter, and a further run keeps the model of that release', async () => {
+    cpSync(path.join(rerun, 'checkpoints'), volume(), { recursive: true });
+    const [first] = readJson(volume('replaced/default/chats.json')).jobUids as [string];
+    const second = weightsIn(volume('models/default/chats'));
+    await rerunChats();
+    const [, secondUid] = readJson(volume('replaced/default/chats.json')).jobUids as [string, string];
+    assert.ok(weightsIn(volume(secondUid, 'model')).equals(second));
+
+    const adapter = () => readSafetensors(volume('models/default/stage/adapter_model.safetensors'));
+    const expected = await adapter();
+    rmSync(volume('models/default/stage'), { recursive: true });
+    await run('stage.yaml', '--set', `checkpoint.resumeFrom=${uidOf('stage')}`);
+    assert.equal(baseOf(volume('models/default/stage')), volume(first, 'model'));
+    for (const [key, { data }] of Object.entries(await adapter()))
+      assert.ok(relativeError(data, expected[key]!.data) < 1e-4, key);
+  });
+
+  it('exports an adapter whose base a rerun leaves as it is, and finds that base in models/ once it is deleted', async () => {
+    await run('chats.yaml');
+    await run('stage.yaml');
+    const kept = volume(uidOf('chats'), 'model');
+    const latest = volume('models/default/chats');
+    assert.equal(baseOf(await exportStage('adapter', '--adapter')), kept);
+    assert.equal(statSync(`${kept}/model.safetensors`).ino, statSync(`${latest}/model.safetensors`).ino);
+    const merged = weightsIn(await exportStage('before', '--merge'));
+    rmSync(kept, { recursive: true });
+    assert.ok(weightsIn(await exportStage('after', '--merge')).equals(merged));
+    await run('stage.yaml', '--set', 'checkpoint.resumeFrom=stage', '--set', 'training.steps=7');
+    assert.equal(baseOf(volume('models/default/stage')), latest);
   });
 
   it('names that job in its report if it is a program with initialWeights, also after a resume @slow', async () => {

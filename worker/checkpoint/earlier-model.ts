@@ -11,7 +11,7 @@ import {
   resultName,
 } from './job-directory.ts';
 import { awaitedUid, earlierJob, goneResultMessage, type JobFile, missingJobMessage } from './jobs.ts';
-import { formerModelsOf, modelDirectory } from './replaced-models.ts';
+import { keptModelsOf, modelDirectory, ownerOf } from './replaced-models.ts';
 import { readFinalReport } from './result.ts';
 
 /** The name in `job:NAME`, or undefined if `source` is a path or URL. */
@@ -67,10 +67,13 @@ export async function finishedModel(
   }
   if (result !== undefined) {
     const origin = { jobUid: uid, ...(result.weightsDigest !== undefined && { jobDigest: result.weightsDigest }) };
-    const kept = (await formerModelsOf(location, storage)).find(({ jobUid }) => jobUid === uid);
+    const kept = (await keptModelsOf(location, storage)).find(({ jobUid }) => jobUid === uid);
     if (kept?.isDeleted === false) return { location: kept.location, ...origin };
-    // A job of release 0.8.0 replaces a model without keeping it.
-    const isReplaced = uid !== latest?.uid && (await hasChangedSince(location, result.finishedMs, storage));
+    const owner = await ownerOf(location, storage);
+    const isReplaced =
+      owner === undefined
+        ? uid !== latest?.uid && (await hasChangedSince(location, result.finishedMs, storage))
+        : owner !== uid;
     if (!isReplaced) return { location, ...origin };
     const problem = `the model of job ${name} (UID ${uid}), which this job has waited for, is gone: a later job of that name has replaced it`;
     return { kind: 'missing', problem: `${problem}; to start from the new model, delete this job and apply it again` };
@@ -101,9 +104,15 @@ export async function resultOf(directory: string, jobUid: string, storage: Stora
   return undefined;
 }
 
-/** Finds the job that has last exported a model under the name of `job`, other than `job`. Throws StorageError. */
-export function earlierExporter(directory: string, job: JobFile, storage: Storage): Promise<JobFile | undefined> {
-  return earlierJob(directory, job, storage, async (_, jobUid) => {
+/**
+ * Finds the job whose model is in the folder of `job`, unless that is `job` itself. A folder of an earlier release names
+ * no job, and is taken for that of the latest result. Throws StorageError.
+ */
+export async function earlierExporter(directory: string, job: JobFile, storage: Storage): Promise<JobFile | undefined> {
+  const uid = await ownerOf(modelDirectory(directory, job), storage);
+  if (uid !== undefined) return uid === job.uid ? undefined : { ...job, uid };
+  if ((await resultOf(directory, job.uid, storage))?.hasModel) return undefined;
+  return await earlierJob(directory, job, storage, async (_, jobUid) => {
     const result = await resultOf(directory, jobUid, storage);
     return result?.hasModel ? result.finishedMs : undefined;
   });

@@ -12,7 +12,7 @@ import { removeOrphans } from './shard-files.ts';
  *   frozen-<digest>.safetensors    frozen weights not found in the base model's files; shared by all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
  *   tokens/<id>/                   a text dataset's encrypted tokens (rank/start/tokens.ts), until the job succeeds
- *   model/                         the exported model, once a later job of the same name has replaced it
+ *   model/                         the exported model, as hard links, or as a copy once a later job has replaced it
  *   report.html                    the report with the sample completions and the worst rows, which quote the data
  *   rows.jsonl                     the result of each row in the last validation
  *   trained-rows.bin               a hash of each trained row (trained-rows-file.ts)

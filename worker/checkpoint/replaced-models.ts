@@ -1,17 +1,20 @@
 import { realpath } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { isS3, joinLocation } from '../io/storage/location.ts';
-import type { FileAccess, Storage } from '../io/storage/storage.ts';
+import type { Entry, FileAccess, Storage } from '../io/storage/storage.ts';
 import { codeOf } from '../io/storage/storage-error.ts';
 import { entryFiles, listModelFolder, referenceFolder } from '../program/pretrained.ts';
-import { readJson } from './file.ts';
-import { jobDirectory, jobFileName } from './job-directory.ts';
-import { type JobFile, listJobs } from './jobs.ts';
+import { readJson, withFile } from './file.ts';
+import { jobDirectory } from './job-directory.ts';
+import { isUid, type JobFile, jobFile, listJobs } from './jobs.ts';
 
 /*
- * Later stages depend on the model of a job. So before another job of the same name replaces models/NAMESPACE/NAME,
- * that model is copied to <job UID>/model. Then the UID is added to replaced/NAMESPACE/NAME.json. That list marks the
- * copy as complete, and lets a reader find it without listing a directory.
+ * Later stages depend on the model of a job, and another job of the same name replaces models/NAMESPACE/NAME. So the
+ * model is also kept in <job UID>/model: from the job's end if hard links make that free, and otherwise from just before
+ * it is replaced. Then the UID is added to replaced/NAMESPACE/NAME.json, and the name is written to
+ * replaced/<job UID>.json. These files let a reader find the copy from the name, and the name from the copy, without
+ * listing a directory.
  */
 
 type JobName = Pick<JobFile, 'namespace' | 'name'>;
@@ -31,6 +34,45 @@ export function parseModelDirectory(folder: string) {
 export const keptModelDirectory = (directory: string, jobUid: string) =>
   joinLocation(jobDirectory({ directory, jobUid }), 'model');
 
+/** Reverses {@link keptModelDirectory}. `subfolder` is `best` or empty. Undefined for any other folder. */
+export function parseKeptDirectory(folder: string) {
+  const [, directory, jobUid = '', subfolder = ''] = /^(.+)\/([\w-]+)\/model(?:\/(best))?\/?$/.exec(folder) ?? [];
+  return directory !== undefined && isUid(jobUid) ? { directory, jobUid, subfolder } : undefined;
+}
+
+const nameFile = (directory: string, jobUid: string) => joinLocation(directory, 'replaced', `${jobUid}.json`);
+
+/** The folder in models/ to which a job has exported its kept model. Throws StorageError. */
+export async function exportFolderOf(
+  directory: string,
+  jobUid: string,
+  storage: FileAccess,
+): Promise<string | undefined> {
+  const job = await readJson(nameFile(directory, jobUid), jobFile, storage);
+  return job && modelDirectory(directory, job);
+}
+
+/*
+ * A folder names its job in its HTML report. Every release overwrites that file with each model, and none passes its
+ * content on to a later stage, so the UID never outlives its model, even after a rollback.
+ */
+export const pageName = 'index.html';
+export const ownerTag = (jobUid: string): string => `<meta name="hayate-job-uid" content="${jobUid}">`;
+const pageHeadBytes = 1024;
+
+/** The UID of the job whose model is in `folder`. Undefined if the folder does not say. Throws StorageError. */
+export async function ownerOf(folder: string, storage: FileAccess): Promise<string | undefined> {
+  const head = Buffer.alloc(pageHeadBytes);
+  await withFile(joinLocation(folder, pageName), storage, (page) => page.read(0, head));
+  return /<meta name="hayate-job-uid" content="([\w-]+)">/.exec(head.toString())?.[1];
+}
+
+/** Whether `folder` has a whole model. Throws StorageError. */
+async function hasModel(folder: string, storage: FileAccess): Promise<boolean> {
+  const entries = await Promise.all(entryFiles.map((name) => storage.stat(joinLocation(folder, name))));
+  return entries.some((entry) => entry !== undefined);
+}
+
 const listFile = (directory: string, { namespace, name }: JobName) =>
   joinLocation(directory, 'replaced', namespace, `${name}.json`);
 
@@ -44,27 +86,45 @@ async function replacedUids(directory: string, job: JobName, storage: FileAccess
 export interface KeptModel {
   jobUid: string;
   location: string;
-  /** Whether the user has deleted the job's directory, and the model with it. */
+  /** Whether the user has deleted the copy, or the job's whole directory. */
   isDeleted: boolean;
 }
 
-/** The models that `folder` has held before, newest first. Throws StorageError. */
-export async function formerModelsOf(folder: string, storage: FileAccess): Promise<KeptModel[]> {
+/** The kept models that `folder` holds or has held, newest first. Throws StorageError. */
+export async function keptModelsOf(folder: string, storage: FileAccess): Promise<KeptModel[]> {
   const parsed = parseModelDirectory(folder);
   if (parsed === undefined) return [];
   const { directory, subfolder } = parsed;
   const kept: KeptModel[] = [];
   for (const jobUid of await replacedUids(directory, parsed, storage)) {
-    const jobFile = joinLocation(jobDirectory({ directory, jobUid }), jobFileName);
-    const location = joinLocation(keptModelDirectory(directory, jobUid), subfolder);
-    kept.unshift({ jobUid, location, isDeleted: (await storage.stat(jobFile)) === undefined });
+    const copy = keptModelDirectory(directory, jobUid);
+    kept.unshift({ jobUid, location: joinLocation(copy, subfolder), isDeleted: !(await hasModel(copy, storage)) });
   }
   return kept;
 }
 
+/** Gives the model that `job` has just exported its permanent path, if that takes no space. */
+export async function linkModel(directory: string, job: JobFile, storage: Storage): Promise<void> {
+  const folder = modelDirectory(directory, job);
+  const kept = keptModelDirectory(directory, job.uid);
+  for (const { name } of await modelFiles(folder, storage)) {
+    if (await storage.link(joinLocation(folder, name), joinLocation(kept, name))) continue;
+    return await removeKeptModel(directory, job.uid, storage);
+  }
+  await register(directory, job, storage);
+}
+
+/** Removes the {@link entryFiles} first, so that what a crash leaves does not load. */
+export async function removeKeptModel(directory: string, jobUid: string, storage: Storage): Promise<void> {
+  const kept = keptModelDirectory(directory, jobUid);
+  for (const name of await storage.list(kept))
+    if (entryFiles.includes(name)) await storage.remove(joinLocation(kept, name));
+  await storage.removeDirectory(kept, { recursive: true });
+}
+
 /**
- * Copies the model of the job `owner` into that job's directory, and makes the exported adapters for it name the copy.
- * Does nothing if that has been done, because the folder may then hold another model.
+ * Copies the model of the job `owner` into that job's directory, unless it is there, and makes the exported adapters for
+ * it name the copy.
  */
 export async function keepModel(
   directory: string,
@@ -72,12 +132,13 @@ export async function keepModel(
   storage: Storage,
   onProgress: (bytes: number, totalBytes: number) => void,
 ): Promise<void> {
-  const jobUids = await replacedUids(directory, owner, storage);
-  if (jobUids.includes(owner.uid)) return;
   const folder = modelDirectory(directory, owner);
   const kept = keptModelDirectory(directory, owner.uid);
-  const files = [...(await filesOf(folder, 'best', storage)), ...(await filesOf(folder, '', storage))];
-  if (files.length === 0) return;
+  const isRegistered = (await replacedUids(directory, owner, storage)).includes(owner.uid);
+  // An export that was interrupted has left no model, or, in a folder that names no job, perhaps its own.
+  const mayBeReplaced = isRegistered && (await ownerOf(folder, storage)) !== owner.uid;
+  if (mayBeReplaced || !(await hasModel(folder, storage))) return;
+  const files = isRegistered && (await hasModel(kept, storage)) ? [] : await modelFiles(folder, storage);
   const totalBytes = files.reduce((sum, { bytes }) => sum + bytes, 0);
   let doneBytes = 0;
   for (const { name, bytes } of files) {
@@ -90,21 +151,43 @@ export async function keepModel(
       // The adapter may belong to another user of a shared volume. Its digests still reveal a wrong base model.
       if (codeOf(error.cause ?? error) !== 'EACCES') throw error;
     });
-  await storage.write(listFile(directory, owner), [jsonOf({ jobUids: [...jobUids, owner.uid] })]);
+  await register(directory, owner, storage);
+}
+
+async function register(directory: string, { namespace, name, uid }: JobFile, storage: Storage): Promise<void> {
+  const job = { namespace, name, uid };
+  await storage.write(nameFile(directory, uid), [jsonOf(job)]);
+  const jobUids = await replacedUids(directory, job, storage);
+  if (!jobUids.includes(uid)) await storage.write(listFile(directory, job), [jsonOf({ jobUids: [...jobUids, uid] })]);
+}
+
+/** Returns the kept copy of the model that `folder` holds now, unless someone has changed the folder's files. */
+export async function permanentCopyOf(folder: string, storage: Storage): Promise<KeptModel | undefined> {
+  const parsed = parseModelDirectory(folder);
+  const owner = parsed && (await ownerOf(modelDirectory(parsed.directory, parsed), storage));
+  const kept = (await keptModelsOf(folder, storage)).find(({ jobUid }) => jobUid === owner);
+  if (kept === undefined) return undefined;
+  const [original, copy] = await Promise.all([folder, kept.location].map((each) => filesOf(each, '', storage)));
+  return isDeepStrictEqual(original, copy) ? kept : undefined;
 }
 
 const jsonOf = (value: object) => Buffer.from(`${JSON.stringify(value, null, 2)}\n`);
 
 /** Lists a model's files with its {@link entryFiles} last, so that an unfinished copy does not load. */
-async function filesOf(folder: string, part: string, storage: Storage): Promise<{ name: string; bytes: number }[]> {
+async function filesOf(folder: string, part: string, storage: Storage): Promise<(Entry & { name: string })[]> {
   const names = await listModelFolder((subfolder) => storage.list(joinLocation(folder, part, subfolder)));
-  const ordered = names.toSorted((a, b) => entryFiles.indexOf(a) - entryFiles.indexOf(b));
+  const ordered = names.toSorted().sort((a, b) => entryFiles.indexOf(a) - entryFiles.indexOf(b));
   const files = await Array.fromAsync(ordered, async (name) => {
     const entry = await storage.stat(joinLocation(folder, part, name));
-    return entry?.kind === 'file' ? [{ name: joinLocation(part, name), bytes: entry.bytes }] : [];
+    return entry?.kind === 'file' ? [{ ...entry, name: joinLocation(part, name) }] : [];
   });
   return files.flat();
 }
+
+const modelFiles = async (folder: string, storage: Storage) => [
+  ...(await filesOf(folder, 'best', storage)),
+  ...(await filesOf(folder, '', storage)),
+];
 
 /** The folders in which the jobs of a namespace may have a model. */
 async function exportsIn(directory: string, namespace: string, storage: Storage): Promise<string[]> {

@@ -1,5 +1,6 @@
 import { unlessAborted } from '@hayate/crds/unless-aborted.ts';
 import type { History } from '../../checkpoint/history.ts';
+import { pageName } from '../../checkpoint/replaced-models.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { givenNames } from '../../graph/weight-names.ts';
@@ -31,7 +32,7 @@ import {
   huggingFaceFormat,
   isReplaced,
 } from './hugging-face.ts';
-import { pageName, reportPage } from './page/page.ts';
+import { type PageOptions, reportPage } from './page/page.ts';
 import { type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
@@ -62,10 +63,12 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
   };
 }
 
+type FormatOptions = HuggingFaceOptions & Pick<PageOptions, 'ownerUid'>;
+
 export async function filesOf(
   trained: TrainedModel,
   format: ModelFormat,
-  options: HuggingFaceOptions = {},
+  options: FormatOptions = {},
 ): Promise<ModelFile[]> {
   const model = dequantized(trained);
   // Open the base model now, so that an unreadable base model fails the export before any file is replaced.
@@ -85,11 +88,16 @@ export async function filesOf(
     case 'page':
       return model.history === undefined
         ? []
-        : [{ name: pageName, content: [Buffer.from(reportPage(model, model.history))] }];
+        : [
+            {
+              name: pageName,
+              content: [Buffer.from(reportPage(model, model.history, { ownerUid: options.ownerUid }))],
+            },
+          ];
   }
 }
 
-export interface WriteOptions extends HuggingFaceOptions {
+export interface WriteOptions extends FormatOptions {
   /** Whether to also delete existing exports in other formats from the folder. They would hold an outdated model. */
   removesOtherFormats?: boolean;
   /** Called with the names of the files to be overwritten or removed. If the callback throws, no file is changed. */

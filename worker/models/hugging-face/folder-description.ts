@@ -2,7 +2,12 @@ import { dirname } from 'node:path/posix';
 import { z } from 'zod';
 import { type EarlierModelRequest, finishedModel, jobIn } from '../../checkpoint/earlier-model.ts';
 import type { Layout } from '../../checkpoint/format.ts';
-import { modelDirectory, parseModelDirectory } from '../../checkpoint/replaced-models.ts';
+import {
+  modelDirectory,
+  parseKeptDirectory,
+  parseModelDirectory,
+  permanentCopyOf,
+} from '../../checkpoint/replaced-models.ts';
 import { checksumOf, digestOf, spread } from '../../data/opened-inputs.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
@@ -56,7 +61,7 @@ export async function describeFolder(
 ): Promise<FolderDescription> {
   try {
     const job = jobIn(name);
-    if (job === undefined) return await readFolder(await keptFolder(name, resumed));
+    if (job === undefined) return await readFolder(await keptFolder(name, request, resumed));
     if (request === undefined) return { kind: 'invalid', problem: 'only a TrainingJob can name an earlier job' };
     // An evaluation saves no checkpoint, so it need not find this folder again after the job has run anew.
     if (!request.exportsModel && job.endsWith('/best')) return await readBestFolder(dirname(job), request);
@@ -82,11 +87,26 @@ async function readBestFolder(job: string, request: EarlierModelRequest): Promis
   return { kind: 'missing', problem: `job ${job} has kept no best model; evaluate its last model instead` };
 }
 
-/** If a stage names the folder of a job's model, finds the model of its checkpoint, which a rerun may have moved. */
-async function keptFolder(name: string, resumed: (() => Promise<Layout | undefined>) | undefined): Promise<string> {
-  if (parseModelDirectory(name) === undefined) return name;
-  const files = (await resumed?.())?.identity?.baseFiles;
-  return files === undefined ? name : locateModel({ name }, files, { storages: [defaultStorage] });
+/**
+ * If a stage names the folder of a job's model, finds the model of its checkpoint, which a rerun may have moved. A new
+ * stage takes the model's permanent path, so that its exported adapter never names another model.
+ */
+async function keptFolder(
+  name: string,
+  request: EarlierModelRequest | undefined,
+  resumed: (() => Promise<Layout | undefined>) | undefined,
+): Promise<string> {
+  const exported = parseModelDirectory(name);
+  if (exported === undefined && parseKeptDirectory(name) === undefined) return name;
+  const checkpoint = await resumed?.();
+  const files = checkpoint?.identity?.baseFiles;
+  if (files !== undefined || exported === undefined) {
+    const located = await locateModel({ name }, files, { storages: [defaultStorage] });
+    if (exported === undefined || parseModelDirectory(located) === undefined) return located;
+  }
+  // A job that names its own folder exports beside its base model, which therefore stays there.
+  const isOfOtherJob = request?.exportsModel === true && exported.name !== request.job.name;
+  return (isOfOtherJob ? await permanentCopyOf(name, defaultStorage) : undefined)?.location ?? name;
 }
 
 /** If a checkpoint is of a stage that started from `job`, finds that very model, although `job` may have run again. */

@@ -1,6 +1,13 @@
 import { dirname } from 'node:path';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
-import { formerModelsOf, modelDirectory, parseModelDirectory } from '../../checkpoint/replaced-models.ts';
+import {
+  exportFolderOf,
+  keptModelsOf,
+  modelDirectory,
+  ownerOf,
+  parseKeptDirectory,
+  parseModelDirectory,
+} from '../../checkpoint/replaced-models.ts';
 import { joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { codeOf } from '../../io/storage/storage-error.ts';
@@ -16,10 +23,10 @@ interface Search {
 }
 
 /**
- * Returns where a model is now, which differs from `name` if it is the export of a job that has run again since. If the
+ * Returns where a model is now, which may differ from `name` if it is the export of a job. If the
  * model is found nowhere, returns the last place where it is known to have been, and leaves the error to whoever reads
  * it. So an adapter never names the model that has replaced its base.
- * @param files the digests of its weights. They decide if the job's UID is unknown, or its directory is gone.
+ * @param files the digests of its weights. They decide if the job's UID is unknown, or its kept copy is gone.
  * @throws StorageError
  */
 export async function locateModel(
@@ -27,9 +34,9 @@ export async function locateModel(
   files: readonly BaseFile[] | undefined,
   search: Search,
 ): Promise<string> {
-  for (const folder of foldersOf(model, search.checkpoint))
+  for (const directory of directoriesOf(model, search.checkpoint))
     for (const storage of search.storages) {
-      const found = await findIn(folder, storage, { jobUid: model.jobUid, files }, search).catch((error: Error) => {
+      const found = await findIn(directory, storage, { model, files }, search).catch((error: Error) => {
         // The export of an adapter needs no access to its base model.
         if (!['EACCES', 'CredentialsProviderError', 'NoSuchBucket'].includes(codeOf(error.cause ?? error) ?? ''))
           throw error;
@@ -41,25 +48,38 @@ export async function locateModel(
 }
 
 /** `job:NAME` is in the stage's own checkpoint.directory, so it moves with the checkpoint, as in a copied volume. */
-function foldersOf({ name, job }: ModelLocation, checkpoint: string | undefined): string[] {
-  const parsed = parseModelDirectory(name);
+function directoriesOf({ name, job }: ModelLocation, checkpoint: string | undefined): string[] {
+  const parsed = parseModelDirectory(name) ?? parseKeptDirectory(name);
   if (parsed === undefined) return [];
-  if (job === undefined || checkpoint === undefined) return [name];
-  const directory = dirname(dirname(dirname(resolveLocation('.', checkpoint))));
-  return [...new Set([name, modelDirectory(directory, parsed)])];
+  if (job === undefined || checkpoint === undefined) return [parsed.directory];
+  return [...new Set([parsed.directory, dirname(dirname(dirname(resolveLocation('.', checkpoint))))])];
+}
+
+/** The folder in the models/ of `directory` to which `model` was exported, and the UID of its job if that is known. */
+async function exportOf({ name, jobUid }: ModelLocation, directory: string, storage: FileAccess) {
+  const exported = parseModelDirectory(name);
+  if (exported !== undefined)
+    return { root: modelDirectory(directory, exported), subfolder: exported.subfolder, jobUid };
+  const kept = parseKeptDirectory(name)!;
+  return { ...kept, root: await exportFolderOf(directory, kept.jobUid, storage) };
 }
 
 async function findIn(
-  folder: string,
+  directory: string,
   storage: FileAccess,
-  { jobUid, files }: { jobUid: string | undefined; files: readonly BaseFile[] | undefined },
+  { model, files }: { model: ModelLocation; files: readonly BaseFile[] | undefined },
   { onProgress }: Search,
 ): Promise<string | undefined> {
-  const former = await formerModelsOf(folder, storage);
-  const ofJob = former.find((kept) => kept.jobUid === jobUid);
+  const { root, subfolder, jobUid } = await exportOf(model, directory, storage);
+  if (root === undefined) return undefined;
+  const folder = joinLocation(root, subfolder);
+  const all = await keptModelsOf(folder, storage);
+  const ofJob = all.find((kept) => kept.jobUid === jobUid);
   if (ofJob?.isDeleted === false) return ofJob.location;
-  const kept = former.filter(({ isDeleted }) => !isDeleted);
-  const mayBeReplaced = jobUid === undefined ? kept.length > 0 : ofJob !== undefined;
+  const owner = await ownerOf(root, storage);
+  const kept = all.filter((each) => !each.isDeleted && each.jobUid !== owner);
+  const mayBeReplaced = jobUid === undefined ? kept.length > 0 : ofJob !== undefined && owner !== jobUid;
+  if (mayBeReplaced && files === undefined && ofJob !== undefined) return ofJob.location;
   if (!mayBeReplaced || files === undefined) return (await storage.stat(joinLocation(folder, 'config.json'))) && folder;
   for (const candidate of [folder, ...kept.map(({ location }) => location)]) {
     const opened = await Array.fromAsync(files, ({ name }) => openIn([storage], joinLocation(candidate, name)));

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { cpSync, mkdtempSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { gzipSync } from 'node:zlib';
@@ -67,13 +67,15 @@ const loadBase = async (directory: string, jobUid: string, storage: Storage) => 
   return await load(await locateModel({ name, jobUid }, undefined, { storages: [storage] }), storage);
 };
 
-async function assertKeepsModels(directory: string, storage: Storage): Promise<void> {
+async function assertKeepsModels(directory: string, storage: Storage, hasLinks = false): Promise<void> {
   const latest = joinLocation(directory, 'models/team/sft');
   const adapters = { dpo: latest, other: 'owner/model' };
   const configOf = (name: string) => joinLocation(directory, 'models/team', name, 'adapter_config.json');
   await finishJob(directory, 1, storage);
-  assert.deepEqual(await storage.list(joinLocation(directory, 'uid-1/model')), []);
-  await exportTo(joinLocation(latest, 'best'), 0.5, storage);
+  assert.equal(await load(joinLocation(directory, 'uid-1/model'), storage), hasLinks ? 1 : undefined);
+  // The job has no best model, so this stands in for one.
+  for (const folder of hasLinks ? [latest, joinLocation(directory, 'uid-1/model')] : [latest])
+    await exportTo(joinLocation(folder, 'best'), 0.5, storage);
   for (const [name, base] of Object.entries(adapters))
     await writeJson(configOf(name), { base_model_name_or_path: base, r: 2 }, storage);
   await finishJob(directory, 2, storage);
@@ -113,7 +115,31 @@ describe('A model that is replaced on a volume', function () {
   }
 
   it("moves to its job's directory, where stages and their adapters find it", () =>
-    assertKeepsModels(directory, defaultStorage));
+    assertKeepsModels(directory, defaultStorage, true));
+
+  const withoutLinks = new FileSystemStorage(
+    { timeoutMs: () => 30_000 },
+    { ...systemCalls, link: () => Promise.reject(Object.assign(new Error('no links'), { code: 'EPERM' })) },
+  );
+
+  it('takes no space before it is replaced, on a volume without hard links', () =>
+    assertKeepsModels(directory, withoutLinks));
+
+  for (const [kind, storage] of Object.entries({ with: defaultStorage, without: withoutLinks }))
+    it(`is kept under its own UID although that directory was deleted, ${kind} hard links`, async () => {
+      for (const version of [1, 2]) await finishJob(directory, version, storage);
+      rmSync(path.join(directory, 'uid-2'), { recursive: true });
+      assert.equal(await loadBase(directory, 'uid-2', storage), 2);
+      await finishJob(directory, 3, storage);
+      for (const version of [1, 2, 3]) assert.equal(await loadBase(directory, `uid-${version}`, storage), version);
+    });
+
+  it('is kept for the latest result if its folder names no job, as after a rollback', async () => {
+    await finishJob(directory, 1, withoutLinks);
+    writeFileSync(path.join(directory, 'models/team/sft/index.html'), '<!doctype html>');
+    await finishJob(directory, 2, withoutLinks);
+    assert.equal(await load(path.join(directory, 'uid-1/model'), defaultStorage), 1);
+  });
 
   it('is the old model, the new one or unloadable, wherever an export is killed', async () => {
     await exportTo(directory, 1, defaultStorage);

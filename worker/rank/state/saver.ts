@@ -1,6 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
-import { earlierExporter, resultOf } from '../../checkpoint/earlier-model.ts';
+import { earlierExporter } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
@@ -14,7 +14,13 @@ import {
 } from '../../checkpoint/job-directory.ts';
 import type { JobFile } from '../../checkpoint/jobs.ts';
 import { checkFreeSpace, hasRoomForExtra, type StorageNeeds } from '../../checkpoint/preflight.ts';
-import { keepModel, keptModelDirectory, modelDirectory } from '../../checkpoint/replaced-models.ts';
+import {
+  keepModel,
+  keptModelDirectory,
+  linkModel,
+  modelDirectory,
+  removeKeptModel,
+} from '../../checkpoint/replaced-models.ts';
 import { type RunResult, writeResult } from '../../checkpoint/result.ts';
 import { removeOrphans, type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
@@ -188,7 +194,7 @@ export class Saver {
     const advice =
       earlier === undefined
         ? 'to keep it, copy it or rename the job'
-        : `that model then moves to ${keptModelDirectory(directory, earlier.uid)}; to leave it in place, rename the job, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
+        : `that model is kept in ${keptModelDirectory(directory, earlier.uid)}; to leave it in place, rename the job, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
     const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; ${advice}`;
     return [{ reason: 'ModelReplaced', message }];
   }
@@ -265,7 +271,7 @@ export class Saver {
     history: History,
     onProgress?: OnProgress,
   ): Promise<{ model: string }> {
-    const { storage } = this.#options;
+    const { directory, jobUid, storage } = this.#options;
     const outputPath = this.#modelPath(job);
     await this.#keepEarlierModel(job, onProgress).catch(failedTo('keep the model of an earlier job', outputPath));
     const { tensors: frozen, referenced = [] } = this.#frozen;
@@ -292,12 +298,13 @@ export class Saver {
       const allBytes = (best === undefined ? 1 : 2) * modelBytes;
       if (allBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes: allBytes });
     };
-    const options = { removesOtherFormats: true, onProgress: reporting(0) };
+    const options = { removesOtherFormats: true, ownerUid: jobUid, onProgress: reporting(0) };
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });
     }
+    await linkModel(directory, { ...job, uid: jobUid }, storage).catch(failedTo('link the model', outputPath));
     return { model: outputPath };
   }
 
@@ -318,9 +325,9 @@ export class Saver {
 
   async #keepEarlierModel(job: JobName, onProgress: OnProgress | undefined): Promise<void> {
     const { directory, jobUid, storage } = this.#options;
+    // An earlier attempt may have exported a model, whose links would keep its space.
+    await removeKeptModel(directory, jobUid, storage);
     if ((await storage.list(this.#modelPath(job))).length === 0) return;
-    // If an earlier attempt has finished this job, the folder holds this job's own model.
-    if ((await resultOf(directory, jobUid, storage))?.hasModel) return;
     const owner = await earlierExporter(directory, { ...job, uid: jobUid }, storage);
     if (owner === undefined) return;
     await keepModel(directory, owner, storage, (bytes, totalBytes) => {
