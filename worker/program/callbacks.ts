@@ -32,7 +32,8 @@ export interface Callbacks {
   onMetrics?: (reports: readonly MetricsReport[]) => unknown;
   /**
    * Called once, after the last call of `onMetrics`. When training finishes, the worker waits up to 30 s for the
-   * callbacks to return. After an interruption it waits only 1 s, so `onEnd` may not be called at all.
+   * callbacks to return. It waits 20 s if it exits because of another rank, and otherwise only 1 s, so `onEnd` may
+   * not be called at all.
    */
   onEnd?: (outcome: 'finished' | 'interrupted') => unknown;
 }

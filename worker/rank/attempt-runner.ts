@@ -6,6 +6,7 @@ import { type Context, times } from './context.ts';
 import { mayRejoin } from './group/may-rejoin.ts';
 import { collectGarbage, openRetained, type Retained } from './group/retained.ts';
 import { EarlyBuild } from './start/early-build.ts';
+import { MetricsQueues } from './telemetry/metrics-queues.ts';
 import { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, terminationOf } from './termination.ts';
 import { work } from './work.ts';
@@ -13,13 +14,15 @@ import { work } from './work.ts';
 /** Runs a rank through the job's attempts. If another pod fails, this rank can stay alive and join the next attempt. */
 export class AttemptRunner {
   readonly #executables = new Map<string, Uint8Array>();
+  readonly #queues: MetricsQueues;
   #context: Context;
   #telemetry: Telemetry;
 
   constructor(context: Context) {
     this.#context = context;
+    this.#queues = new MetricsQueues(context);
     // The start time is 0, because the first attempt's startup is measured from the start of the process.
-    this.#telemetry = new Telemetry(context, 0);
+    this.#telemetry = new Telemetry(context, 0, this.#queues);
   }
 
   get current(): number {
@@ -54,6 +57,7 @@ export class AttemptRunner {
       const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';
       if (isLeftWaiting && saveSnapshot === retained.saveSnapshot)
         await saveSnapshot?.(this.#context).catch(({ message }: Error) => this.#context.log.warn(message));
+      await this.#queues.end(termination);
       return termination;
     };
 
@@ -63,7 +67,7 @@ export class AttemptRunner {
       const unwind = new AsyncDisposableStack();
       const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
       const termination = await work(this.#context, attempt, build).catch(terminationOf);
-      this.#telemetry.attemptEnded(termination);
+      this.#telemetry.attemptEnded();
       hasTrained ||= this.#telemetry.stepsDone > 0;
       const isInvited = retained.announcements.latest.attempt > this.current;
       // A tfjs-node rank cannot rejoin: rejoining starts a new compute thread, but tfjs-node's addon works only on the
@@ -75,6 +79,7 @@ export class AttemptRunner {
         `${termination.message}; waiting for its replacement after step ${this.#telemetry.stepsDone}`,
       );
       this.#telemetry.lostPeer(termination);
+      this.#queues.interrupt(termination);
       // The GPU of each survivor first finishes the passes that it has queued.
       const { minTimeoutMs } = build.compute.passes;
       const startupMs = currentTimeoutMs({ timeoutMs: 1000 * config.startupSeconds, minTimeoutMs });
@@ -133,7 +138,7 @@ export class AttemptRunner {
       ...this.#context,
       config: { ...config, job: { ...config.job, attempt }, startupSeconds, replacement: undefined },
     };
-    this.#telemetry = new Telemetry(this.#context);
+    this.#telemetry = new Telemetry(this.#context, this.#context.clock(), this.#queues);
     log.info(`rejoining in attempt ${attempt}`);
     setTimeout(collectGarbage);
   }

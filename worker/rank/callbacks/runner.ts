@@ -38,6 +38,10 @@ export class CallbackRunner {
     this.#thread.on('exit', (code) => lost(`exited their thread with code ${code}`));
   }
 
+  get hasEnded(): boolean {
+    return this.#state === 'ended';
+  }
+
   report(report: MetricsReport): void {
     if (this.#state === 'ended') return;
     this.#waiting.push(report);

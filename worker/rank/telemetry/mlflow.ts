@@ -88,6 +88,8 @@ export class MlflowRun {
   readonly #logging: Promise<void>;
   #runId: string | undefined;
   #finalStatus: FinalStatus | undefined;
+  /** The status that the server has yet to get. */
+  #unsentStatus: FinalStatus | 'RUNNING' | undefined;
   #isFailing = false;
   #droppedSteps = 0;
 
@@ -108,6 +110,11 @@ export class MlflowRun {
       // JSON has no NaN or Infinity, so MLflow takes them as strings.
       this.#waiting.push({ key, value: Number.isFinite(value) ? value : String(value), step, timestamp });
     }
+  }
+
+  /** Changes the run's status after the waiting metrics, and goes on logging. */
+  setStatus(status: FinalStatus | 'RUNNING'): void {
+    this.#unsentStatus = status;
   }
 
   /** Sends the waiting metrics and ends the run. Only the `status` of the first call is used. */
@@ -135,14 +142,18 @@ export class MlflowRun {
     }
   }
 
-  async #upload(status: string | undefined): Promise<void> {
+  async #upload(finalStatus: FinalStatus | undefined): Promise<void> {
     const run_id = (this.#runId ??= await this.#open());
     while (this.#waiting.length > 0) {
       const metrics = this.#waiting.slice(0, limits.metrics);
       await this.#call('runs/log-batch', { run_id, metrics });
       this.#waiting.splice(0, metrics.length);
     }
-    if (status) await this.#call('runs/update', { run_id, status, end_time: this.#options.now().getTime() });
+    const status = finalStatus ?? this.#unsentStatus;
+    if (status === undefined) return;
+    const end = status !== 'RUNNING' && { end_time: this.#options.now().getTime() };
+    await this.#call('runs/update', { run_id, status, ...end });
+    if (this.#unsentStatus === status) this.#unsentStatus = undefined;
   }
 
   /** Finds or creates the job's run, logs the parameters, and returns the run's id. */
@@ -218,7 +229,7 @@ export class MlflowRun {
 
   #warn({ message }: Error): void {
     const { env, onProblem } = this.#options;
-    const effect = 'Training continues, and the metrics are sent if the server works again before this attempt ends';
+    const effect = 'Training continues, and the metrics are sent if the server works again before rank 0 exits';
     onProblem(new Redactor(env).text(`cannot log to MLflow: ${message}. ${effect}`));
   }
 }

@@ -40,11 +40,8 @@ import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
-import type { MetricsReport } from '../../program/callbacks.ts';
-import { programDirectory } from '../../program/directory.ts';
 import type { MicroBatchDone, StepDone } from '../../step/messages.ts';
 import { PendingScalars, type StepScalars } from '../../step/step-scalars.ts';
-import { CallbackRunner } from '../callbacks/runner.ts';
 import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
@@ -56,7 +53,7 @@ import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
 import { serveTelemetry } from './http.ts';
 import { createMetrics, type Metrics } from './metrics.ts';
-import { MlflowRun, statusAfter } from './mlflow.ts';
+import { MetricsQueues } from './metrics-queues.ts';
 import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
@@ -110,12 +107,11 @@ export class Telemetry {
   #lostPeer: WorkerReport['lostPeer'];
   #unreached: { reachability: Reachability; warnAtMs: number } | undefined;
   #board: TensorBoardRun | undefined;
-  #callbacks: CallbackRunner | undefined;
-  #mlflow: MlflowRun | undefined;
-  #termination: Termination | undefined;
+  readonly #queues: MetricsQueues;
 
   /** @param startMs when the attempt began, according to `context.clock` */
-  constructor(context: Context, startMs = context.clock()) {
+  constructor(context: Context, startMs = context.clock(), queues = new MetricsQueues(context)) {
+    this.#queues = queues;
     this.#context = context;
     this.#startedMs = context.clock();
     this.#run = beginRun(context.config, context.engine, context.settings);
@@ -150,18 +146,14 @@ export class Telemetry {
     };
   }
 
-  /** Records why the attempt has ended, for {@link close}. `termination` is undefined if training has finished. */
-  attemptEnded(termination: Termination | undefined): void {
-    this.#termination = termination;
+  /** Passes on the scalars that wait for a step's loss. The attempt will report no further step. */
+  attemptEnded(): void {
+    this.#scalars.flush();
   }
 
   async close(): Promise<void> {
     this.#scalars.flush();
-    await Promise.all([
-      this.#board?.close(),
-      this.#callbacks?.end('interrupted', times.callbacksInterruptedMs),
-      this.#mlflow?.end(this.#termination ? statusAfter(this.#termination) : 'KILLED', times.mlflowInterruptedMs),
-    ]);
+    await this.#board?.close();
   }
 
   /** Records that another rank was lost. This worker becomes unready, and reports the lost rank to the operator. */
@@ -332,42 +324,26 @@ export class Telemetry {
     this.#ready = true;
     this.#context.outages?.record('DNS', undefined);
     this.#compilation.trainingStarted();
-    if (this.#run.rank === 0 && outcome === undefined) this.#mlflow = this.#openMlflow(firstJobUid);
+    this.#listenToQueues();
+    if (this.#run.rank === 0 && outcome === undefined) this.#queues.openMlflow(firstJobUid);
     // A job that was stopped after its last step still has to report its final validation.
     const hasWorkLeft = step < this.#run.totalSteps || (step > 0 && outcome === undefined);
     if (this.#run.rank > 0 || !hasWorkLeft) return;
     this.#board = this.#openBoard(step);
-    if (built.hasCallbacks) this.#callbacks = this.#openCallbacks(rank0);
+    if (built.hasCallbacks) this.#queues.openCallbacks(rank0);
   }
 
-  #openCallbacks(rank0: Rank0Questions | undefined): CallbackRunner {
-    const { config } = this.#context;
-    const { program, seed, parameters } = config.training;
-    const { name, namespace, uid } = config.job;
-    const context = { parameters, job: { name, namespace, uid } };
-    const directory = programDirectory(process.env, process.cwd());
-    const onProblem = (message: string) => this.warn({ reason: 'CallbackFailed', message });
-    return new CallbackRunner({ program, directory, seed, context }, onProblem, rank0);
-  }
-
-  #openMlflow(firstJobUid: string): MlflowRun | undefined {
-    const { config, now } = this.#context;
-    if (!process.env['MLFLOW_TRACKING_URI']) return undefined;
-    const onOpened = (mlflowRun: string) => {
+  #listenToQueues(): void {
+    const onMlflowRun = (mlflowRun: string) => {
       this.#run = { ...this.#run, mlflowRun };
     };
-    const onProblem = (message: string | undefined) => {
+    const onMlflowProblem = (message: string | undefined) => {
       const { warnings = [] } = this.#run;
       this.#run = { ...this.#run, warnings: warnings.filter(({ reason }) => reason !== 'MlflowFailed') };
       if (message === undefined) this.#context.log.info('MLflow works again, and has all metrics');
       else this.warn({ reason: 'MlflowFailed', message });
     };
-    return new MlflowRun({ config, firstJobUid, env: process.env, now, onOpened, onProblem });
-  }
-
-  #publish(report: MetricsReport): void {
-    this.#callbacks?.report(report);
-    this.#mlflow?.report(report);
+    this.#queues.attach({ onMlflowRun, onMlflowProblem, onWarning: (warning) => this.warn(warning) });
   }
 
   #openBoard(step: number): TensorBoardRun {
@@ -438,7 +414,7 @@ export class Telemetry {
       learningRate,
       samplesPerSecond,
     };
-    this.#publish({ kind: 'step', step, timeMs, metrics });
+    this.#queues.report({ kind: 'step', step, timeMs, metrics });
   }
 
   recorded(step: RecordedStep): void {
@@ -531,7 +507,7 @@ export class Telemetry {
     this.#phases.validated();
     const all = { ...metrics, ...Object.fromEntries(ofSources.flatMap(prefixedMetrics)) };
     this.#board?.validated({ ...overall, metrics: all });
-    this.#publish({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics: all });
+    this.#queues.report({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics: all });
   }
 
   generated(found: { step: number; samples: Completion[] }): void {
@@ -567,10 +543,7 @@ export class Telemetry {
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
-    await Promise.all([
-      this.#callbacks?.end('finished', times.callbacksFinishedMs),
-      this.#mlflow?.end('FINISHED', times.callbacksFinishedMs),
-    ]);
+    await this.#queues.end(undefined);
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
     const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
