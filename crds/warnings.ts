@@ -32,8 +32,6 @@ export const warningConditions = {
   ResultsNotStored: 'WorkerWarning',
   TokensNotStored: 'WorkerWarning',
   TokensNotDeleted: 'WorkerWarning',
-  /** Only a worker of 0.7 warns of this. A newer worker fails. */
-  ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   MlflowFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',
