@@ -105,8 +105,8 @@ export async function resultOf(directory: string, jobUid: string, storage: Stora
 }
 
 /**
- * Finds the job whose model is in the folder of `job`, unless that is `job` itself. A folder of an earlier release names
- * no job, and is taken for that of the latest result. Throws StorageError.
+ * Finds the job whose model is in the folder of `job`, unless that is `job` itself. A folder of an earlier release
+ * names no job, and is taken for that of the latest result. Throws StorageError.
  */
 export async function earlierExporter(directory: string, job: JobFile, storage: Storage): Promise<JobFile | undefined> {
   const uid = await ownerOf(modelDirectory(directory, job), storage);

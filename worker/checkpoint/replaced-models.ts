@@ -11,8 +11,8 @@ import { isUid, type JobFile, jobFile, listJobs } from './jobs.ts';
 
 /*
  * Later stages depend on the model of a job, and another job of the same name replaces models/NAMESPACE/NAME. So the
- * model is also kept in <job UID>/model: from the job's end if hard links make that free, and otherwise from just before
- * it is replaced. Then the UID is added to replaced/NAMESPACE/NAME.json, and the name is written to
+ * model is also kept in <job UID>/model: from the job's end if hard links make that free, and otherwise from just
+ * before it is replaced. Then the UID is added to replaced/NAMESPACE/NAME.json, and the name is written to
  * replaced/<job UID>.json. These files let a reader find the copy from the name, and the name from the copy, without
  * listing a directory.
  */
@@ -123,8 +123,8 @@ export async function removeKeptModel(directory: string, jobUid: string, storage
 }
 
 /**
- * Copies the model of the job `owner` into that job's directory, unless it is there, and makes the exported adapters for
- * it name the copy.
+ * Copies the model of the job `owner` into that job's directory, unless it is there, and makes the exported adapters
+ * for it name the copy.
  */
 export async function keepModel(
   directory: string,

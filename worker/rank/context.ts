@@ -52,7 +52,9 @@ export const times = {
   callbacksFinishedMs: 30_000,
   callbacksInterruptedMs: 1000,
   mlflowInterruptedMs: 3000,
-  /** The same for callbacks and MLflow, if rank 0 exits because of another rank. It is within the usual grace period. */
+  /**
+   * The same for callbacks and MLflow, if rank 0 exits because of another rank. It is within the usual grace period.
+   */
   queuesAfterPeerFailureMs: 20_000,
   /** The time reserved at the end of the pod's grace period for writing the termination message. */
   exitMs: 2000,

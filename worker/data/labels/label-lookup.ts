@@ -20,7 +20,9 @@ export const indicesOf = (classes: readonly string[]) => classes.map((_, index) 
 export const positionsOf = (names: readonly string[]) =>
   new Map(names.map((name, at) => [name, at] as const).reverse());
 
-/** Returns a function that gives a label's index in `classes`, {@link noClass}, or undefined if the label is unknown. */
+/**
+ * Returns a function that gives a label's index in `classes`, {@link noClass}, or undefined if the label is unknown.
+ */
 export function labelLookup(classes: readonly string[], mapping: LabelMapping): (label: string) => number | undefined {
   const names = classes.map(normalizedLabel);
   const positions = positionsOf(mapping.meaning === 'names' ? names : indicesOf(classes));

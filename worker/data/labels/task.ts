@@ -16,7 +16,9 @@ export interface Task extends Problem, Scaling {
   /** How the rows name each output. Default: by the output's own name. */
   spellings?: string[] | undefined;
   numericLabels?: NumericLabels | undefined;
-  /** Set if a release up to 0.9.0 has named the classes. It read the backslashes in a list such as `['a\'b']` as text. */
+  /**
+   * Set if a release up to 0.9.0 has named the classes. It read the backslashes in a list such as `['a\'b']` as text.
+   */
   keepsEscapes?: true | undefined;
 }
 

@@ -10,7 +10,9 @@ import { includesHash, sortedHashes } from '../content-split.ts';
 export interface JobRows {
   /** The hashes of the training rows, in ascending order. An evaluation has none. */
   hashes: Float64Array;
-  /** The folders of images that the job trains on, or else that it scores. The hashes of their images cover only names. */
+  /**
+   * The folders of images that the job trains on, or else that it scores. The hashes of their images cover only names.
+   */
   folders: string[];
 }
 
