@@ -112,7 +112,7 @@ describe('an elastic job', () => {
   it('does not stop to grow if its image is too new to start again under this operator', () => {
     const pool = new Pool(3);
     pool.advance(300);
-    for (const name of pool.podNames) pool.pod(name).metadata.annotations = { 'hayate.dev/worker-version': '99.0.0' };
+    pool.forgeStatus({ workerVersion: '99.0.0' });
     pool.setNode(3, true);
     pool.advance(600);
     assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
