@@ -210,6 +210,14 @@ describe('the layouts of popular datasets', function () {
         }
     });
 
+    it('are told to add a header, if they are CSV files', async () => {
+      const rows = 'Good,yes\nBad,no\n';
+      const openText = (data: unknown) => open('text-classification', { data, validationSplit: 0 });
+      assert.match(await errorOf(openText(server.write('bare.csv', rows))), /if the file has no header, add one/);
+      assert.equal((await openText(server.write('headed.csv', `text,label\n${rows}`))).dataset.numSamples, 2);
+      assert.doesNotMatch(await errorOf(openText(write(sql))), /header/);
+    });
+
     it('get the setting even if the first answers happen to begin alike', async () => {
       const data = write(orca('The A', 'The B'), orca('A', 'B'));
       assert.doesNotMatch(await errorOf(open('dpo', { data })), /maxSkippedSamples/);

@@ -130,7 +130,8 @@ function explainColumns({ names, isCsv }: Columns, options: SourceOptions, missi
   const list = listed.join(', ');
   const present = isCsv ? `${formatCount(names.length, 'column')}${quotation(list)}` : `the columns ${list}`;
   const problem = names.length === 0 ? 'has no columns' : `has ${present}, but ${lack}`;
-  return `${problem}; ${adviceOnColumns(options)}`;
+  const forCsv = isCsv ? 'if the file has no header, add one; otherwise, ' : '';
+  return `${problem}; ${forCsv}${adviceOnColumns(options)}`;
 }
 
 /**
