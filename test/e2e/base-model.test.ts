@@ -43,7 +43,8 @@ describe('a LoRA job and its base model', function () {
     writeLlama(at('base'), 256, 2);
     await complete(rig, { ...lora(at('base'), { rank: 16 }), steps: 1 });
     // The first checkpoint is the largest, since it includes what a job writes only once.
-    const written = globSync(at('checkpoints/uid-1/**/*.safetensors')).filter((file) => !file.includes('best.'));
+    // The folder model/ has only links to the export.
+    const written = globSync(at('checkpoints/uid-1/**/*.safetensors')).filter((file) => !/best\.|\/model\//.test(file));
     const bytes = written.reduce((sum, file) => sum + statSync(file).size, 0);
     const ratio = bytes / statSync(adapterOf('job')).size;
     assert.ok(ratio > 3 && ratio <= 4, `it wrote ${ratio.toFixed(2)} times its adapter`);
