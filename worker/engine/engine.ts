@@ -201,6 +201,8 @@ export interface AllReduceWatchdog {
    * raises that of the passes to three times the computation that a collective has waited for.
    */
   minTimeoutMs: Int32Array;
+  /** The all-reduce keeps this up to date until it fails. See communication/collective-state.ts. */
+  collectiveState: Int32Array;
 }
 
 export interface DevicePlace {

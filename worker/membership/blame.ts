@@ -47,9 +47,18 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
   // Blame a rank that has completed fewer steps. Either the other ranks are waiting for it, or it hit a NaN first.
   const maxStep = Math.max(...members.map(({ step }) => step));
   const behind = members.filter(({ step }) => step < maxStep).map(({ rank }) => rank);
-  if (behind.length === 0) return failure;
+  if (behind.length === 0) return withAbsentRank(failure, members);
   const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;
   return { class: cause, blamedRank: behind[0], message: `${late}: ${message}` };
+}
+
+/** Blames a rank that others wait for within a step. Sharded ranks meet in each pass, so their steps do not differ. */
+function withAbsentRank(failure: Abort, members: readonly Observed[]): Abort {
+  const isAnyWaiting = members.some(({ links }) => links?.waitsInCollective === true);
+  const absent = members.filter(({ links }) => links?.waitsInCollective === false).map(({ rank }) => rank);
+  if (failure.class !== 'allReduceTimeout' || !isAnyWaiting || absent.length === 0) return failure;
+  const late = `${rankNames(absent)} had not reached the collective in which others waited`;
+  return { class: failure.class, blamedRank: absent[0], message: `${late}: ${failure.message}` };
 }
 
 type Fault = Omit<Abort, 'class'>;

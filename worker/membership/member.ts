@@ -53,6 +53,8 @@ export interface MemberOptions extends DialOptions {
   startup?: () => RankStartup | undefined;
   /** Tests this rank's network links after a failed all-reduce. Must not reject. If omitted, no fault is reported. */
   checkLinks?: () => Promise<LinkReport>;
+  /** Returns the field of that name in a {@link LinkReport}. */
+  waitsInCollective?: () => boolean | undefined;
   /** Called once if the attempt is aborted. Pending and later calls of the Member's methods throw the same error. */
   onEnd: (error: MembershipError) => void;
 }
@@ -299,8 +301,9 @@ export class Member {
 
   async #checkLinks(): Promise<void> {
     this.#isDiagnosing = true;
-    const value = (await this.#options.checkLinks?.()) ?? { unreachable: [], downAdapters: [] };
-    if (!this.#left) this.#link?.send({ $case: 'linkReport', value });
+    const waitsInCollective = this.#options.waitsInCollective?.();
+    const links = (await this.#options.checkLinks?.()) ?? { unreachable: [], downAdapters: [] };
+    if (!this.#left) this.#link?.send({ $case: 'linkReport', value: { ...links, waitsInCollective } });
   }
 
   #tick(): void {

@@ -358,6 +358,17 @@ describe('a check of the links', () => {
     assert.deepEqual(after(...reports), ['networkFailed', 2]);
   });
 
+  it('blames a rank that has not reached the collective in which others wait, and none that cannot tell', () => {
+    const blamedOf = (...waits: (boolean | undefined)[]) => {
+      const values = waits.map((waitsInCollective) => ({ unreachable: [], downAdapters: [], waitsInCollective }));
+      return after(...values.map((value, rank) => message(rank, { $case: 'linkReport', value })));
+    };
+    assert.deepEqual(blamedOf(undefined, true, false, true), ['allReduceTimeout', 2]);
+    assert.deepEqual(blamedOf(true, true, undefined, true), ['allReduceTimeout', undefined]);
+    assert.deepEqual(blamedOf(true, true, true, true), ['allReduceTimeout', undefined]);
+    assert.deepEqual(blamedOf(false, undefined, false, false), ['allReduceTimeout', undefined]);
+  });
+
   it('counts the workers on one node as one end', () => {
     const placed = [...ranks.map((r) => hello(r)), ...ranks.map((r) => peerInfo(r, { node: r < 2 ? 'a' : 'b' }))];
     assert.deepEqual(outcome(play(group(4), [...placed, abortOf(1, timeout), ...reports])), [

@@ -6,6 +6,7 @@ import { jobDirectory } from '../checkpoint/job-directory.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import { isLostWorker } from '../checkpoint/losses.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { waitsInCollective } from '../communication/collective-state.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Rank0Questions } from '../io/rank0.ts';
@@ -140,6 +141,7 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
     startup: () => telemetry.startup,
     onLoss: (loss, step) => telemetry.recordLoss(loss, step),
     prepareStop: () => closeStopGate(compute.stopGate),
+    waitsInCollective: () => waitsInCollective(compute.collectiveState),
     onStop: (stop) => {
       attempt.stop = stop;
       compute.stop(stop.afterStep);

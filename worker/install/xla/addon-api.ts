@@ -88,7 +88,7 @@ export interface NativeAllReduce {
   /**
    * Connects to all ranks. Until {@link close}, a background thread polls `cancelled`, and cancels a blocked collective
    * if the flag is set. If `ranksPerPod` is positive, also creates communicators within each pod and between pods.
-   * That thread also reads and raises `minTimeoutMs`. See AllReduceWatchdog.
+   * That thread also reads and raises `minTimeoutMs`, and writes `collectiveState`. See AllReduceWatchdog.
    */
   connect(
     nccl: string,
@@ -99,6 +99,7 @@ export interface NativeAllReduce {
     timeoutMs: number,
     ranksPerPod: number,
     minTimeoutMs: Int32Array,
+    collectiveState: Int32Array,
   ): void;
   /** Reallocates the GPU memory for collectives, and returns the address of the gradient buffers in that memory. */
   allocate(gradientBytes: number): number;

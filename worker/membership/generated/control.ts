@@ -305,6 +305,8 @@ export interface LinkReport {
   readonly unreachable: readonly PeerAddress[];
   /** Its own RDMA adapters whose port has gone down. */
   readonly downAdapters: readonly string[];
+  /** Whether its GPU waits for other ranks in a collective. Absent if that is unknown. */
+  readonly waitsInCollective?: boolean | undefined;
 }
 
 export interface PeerAddress {
@@ -2568,7 +2570,7 @@ export const CheckLinks: MessageFns<CheckLinks> = {
 };
 
 function createBaseLinkReport(): LinkReport {
-  return { unreachable: [], downAdapters: [] };
+  return { unreachable: [], downAdapters: [], waitsInCollective: undefined };
 }
 
 export const LinkReport: MessageFns<LinkReport> = {
@@ -2578,6 +2580,9 @@ export const LinkReport: MessageFns<LinkReport> = {
     }
     for (const v of message.downAdapters) {
       writer.uint32(18).string(v!);
+    }
+    if (message.waitsInCollective !== undefined) {
+      writer.uint32(24).bool(message.waitsInCollective);
     }
     return writer;
   },
@@ -2609,6 +2614,14 @@ export const LinkReport: MessageFns<LinkReport> = {
             }
 
             message.downAdapters.push(reader.string());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.waitsInCollective = reader.bool();
             continue;
           }
         }

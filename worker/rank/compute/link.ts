@@ -1,5 +1,6 @@
 import { Worker } from 'node:worker_threads';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import { sharedCollectiveState } from '../../communication/collective-state.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { ExecutableStore } from '../../engine/engine.ts';
 import { textOf } from '../../errors/program-error.ts';
@@ -69,6 +70,7 @@ export class ComputeLink {
   #training: TrainingHandlers | undefined;
   readonly stopGate = openStopGate();
   readonly passes = new PassTimes();
+  readonly collectiveState = sharedCollectiveState();
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
 
@@ -95,7 +97,8 @@ export class ComputeLink {
    * @param timeoutMs timeout for connecting and for every later collective, unless {@link passes} need longer
    */
   connect(uniqueId: Uint8Array, timeoutMs: number): Promise<Connected> {
-    const watch = { cancelled: this.#cancelled, timeoutMs, minTimeoutMs: this.passes.minTimeoutMs };
+    const { passes, collectiveState } = this;
+    const watch = { cancelled: this.#cancelled, timeoutMs, minTimeoutMs: passes.minTimeoutMs, collectiveState };
     return this.#request({ kind: 'connect', uniqueId, watch }, 'connected');
   }
 

@@ -16,7 +16,10 @@ import type { Retained } from './retained.ts';
 /** Callbacks for events of the process group. The `CoordinatorHandlers` are called only on rank 0. */
 export type GroupHandlers = CoordinatorHandlers &
   Partial<Pick<Announcer, 'onReachability'>> &
-  Pick<MemberOptions, 'startup' | 'onLoss' | 'prepareStop' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
+  Pick<
+    MemberOptions,
+    'startup' | 'onLoss' | 'prepareStop' | 'waitsInCollective' | 'onStop' | 'onValidationDecision' | 'onEnd'
+  >;
 
 type CoordinatorHandlers = Omit<CoordinatorOptions, 'group' | 'heartbeatMs' | 'helloMs' | 'clock'>;
 

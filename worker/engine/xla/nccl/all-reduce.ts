@@ -64,9 +64,19 @@ export class NcclAllReduce implements DeviceAllReduce {
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
     // Make the kernels of all communicators start in launch order, so that concurrent communicators cannot deadlock.
     if (ranksPerPod > 0) addon.setEnvironment('NCCL_LAUNCH_ORDER_IMPLICIT', '1');
-    const { cancelled, timeoutMs, minTimeoutMs } = watch;
+    const { cancelled, timeoutMs, minTimeoutMs, collectiveState } = watch;
     this.#attempt(() =>
-      this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, ranksPerPod, minTimeoutMs),
+      this.#native.connect(
+        cuda.nccl,
+        uniqueId,
+        rank,
+        worldSize,
+        cancelled,
+        timeoutMs,
+        ranksPerPod,
+        minTimeoutMs,
+        collectiveState,
+      ),
     );
   }
 

@@ -115,6 +115,7 @@ void Communicator::WatchThread() {
     const auto blocked = Clock::now() - checked_;
     const bool is_cancelled = blocked > kBlockedDuration && (*membership_.cancelled != 0 || is_closed_);
     lock.unlock();
+    if (blocked > kBlockedDuration) Publish(CollectiveState::kUnknown);
     if (is_cancelled) return Fail(Failure(Code::kCancelled, "the operation was cancelled"));
     // Loading a kernel also waits for this rank's own computation, whose length is unknown in the first pass.
     const int32_t min_blocked_ms = *membership_.min_blocked_ms;
@@ -278,6 +279,7 @@ void Communicator::Watch() {
 void Communicator::WatchProgress() {
   const bool main_waits = WaitsForPeers(main_);
   const bool local_waits = WaitsForPeers(local_);
+  Publish(main_waits || local_waits ? CollectiveState::kWaiting : CollectiveState::kOutside);
   if (main_.pending.empty() && local_.pending.empty()) progressed_ = Clock::now();
   if (!main_waits && !local_waits) unblocked_ = Clock::now();
   ThrowIfTimedOut(std::max(progressed_, unblocked_), "the all-reduce did not complete");
@@ -296,6 +298,12 @@ bool Communicator::WaitsForPeers(Channel& channel) {
     progressed_ = Clock::now();
   }
   return false;
+}
+
+void Communicator::Publish(CollectiveState state) {
+  const Lock lock(mutex_);
+  if (failure_.has_value()) return;
+  __atomic_store_n(membership_.collective_state, static_cast<int32_t>(state), __ATOMIC_RELAXED);
 }
 
 void Communicator::AllowFor(Clock::duration computation) {

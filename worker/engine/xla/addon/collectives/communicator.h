@@ -18,6 +18,9 @@
 
 namespace hayate {
 
+// See communication/collective-state.ts.
+enum class CollectiveState : int32_t { kUnknown, kOutside, kWaiting };
+
 struct Membership {
   nccl::UniqueId unique_id;
   int rank, world_size;
@@ -31,6 +34,8 @@ struct Membership {
   int32_t* min_timeout_ms;
   // A longer timeout for the time in which XLA loads a kernel. It is 0 once a pass has been measured.
   const volatile int32_t* min_blocked_ms;
+  // A CollectiveState, which another JavaScript thread reads after a timeout.
+  int32_t* collective_state;
 };
 
 // All collectives run in place, and reductions are sums. The i-th rank of a group owns shard i. Broadcasts come from
@@ -116,6 +121,8 @@ class Communicator {
   void WatchProgress();
   // Removes the completed collectives. Returns whether the oldest one that is left waits for other ranks.
   bool WaitsForPeers(Channel& channel);
+  // Keeps the state from before a failure, because aborted collectives complete.
+  void Publish(CollectiveState state);
   // Lets the peers take three times as long as this rank has taken for a computation.
   void AllowFor(Clock::duration computation);
   std::chrono::milliseconds Timeout() const;

@@ -16,19 +16,22 @@ void ConnectRanks(Call call) {
   const std::span<char> unique_id = call.span(1);
   const int64_t rank = call.integer(2), world_size = call.integer(3), ranks_per_pod = call.integer(6);
   const std::span<int32_t> cancelled = call.span<int32_t>(4), min_timeout_ms = call.span<int32_t>(7);
+  const std::span<int32_t> collective_state = call.span<int32_t>(8);
   if (unique_id.size() != sizeof(nccl::UniqueId))
     ThrowInvalidArgument("the NCCL unique id must have " + std::to_string(sizeof(nccl::UniqueId)) + " bytes");
   if (rank < 0 || rank >= world_size) ThrowInvalidArgument("there is no rank " + std::to_string(rank));
   if (ranks_per_pod != 0 && world_size % ranks_per_pod != 0) ThrowInvalidArgument("the pods must have equal sizes");
   if (cancelled.empty()) ThrowInvalidArgument("the cancellation flag is empty");
   if (min_timeout_ms.size() != 2) ThrowInvalidArgument("there must be two shared timeouts");
+  if (collective_state.empty()) ThrowInvalidArgument("the state of the collectives is empty");
   Membership membership{.rank = static_cast<int>(rank),
                         .world_size = static_cast<int>(world_size),
                         .ranks_per_pod = static_cast<int>(ranks_per_pod),
                         .cancelled = cancelled.data(),
                         .timeout = std::chrono::milliseconds(call.integer(5)),
                         .min_timeout_ms = &min_timeout_ms[0],
-                        .min_blocked_ms = &min_timeout_ms[1]};
+                        .min_blocked_ms = &min_timeout_ms[1],
+                        .collective_state = collective_state.data()};
   std::memcpy(&membership.unique_id, unique_id.data(), unique_id.size());
   AllReduceOf(call).Connect(nccl::Load(call.text(0)), membership);
 }

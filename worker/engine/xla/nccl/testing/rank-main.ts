@@ -1,6 +1,7 @@
 /** Process entry point of one rank in all-reduce.test.ts. */
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
+import { sharedCollectiveState } from '../../../../communication/collective-state.ts';
 import { sharedTimeouts } from '../../../../communication/timeout.ts';
 import type { Bucket, Phase } from '../../../../communication/types.ts';
 import { CollectiveMeter, DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
@@ -33,7 +34,7 @@ const commands = {
     allReduce.connect(
       uniqueId,
       { rank, worldSize, ranksPerPod },
-      { cancelled, timeoutMs, minTimeoutMs: sharedTimeouts() },
+      { cancelled, timeoutMs, minTimeoutMs: sharedTimeouts(), collectiveState: sharedCollectiveState() },
     );
   },
   calibrate: (worldSize: number) => calibrateDevices(client, allReduce, worldSize, 0),
