@@ -18,9 +18,13 @@ describe('emulated GPUs whose pass is longer than the timeout', function () {
   const timeoutSeconds = 10;
   const twoPasses = { worldSize: 2, globalBatchSize: 4, microBatchSize: 1, steps: 2 };
 
-  /** @param executionMs the time of each execution, by rank */
-  async function slow(job: WorkerGroupOptions, executionMs: readonly number[]): Promise<WorkerGroupOptions> {
-    const options = await rig.onGpus({ ...twoPasses, timeoutSeconds, ...job }, { delayMs: 0 });
+  /** @param executionMs the time of every `slowEvery`th execution, by rank */
+  async function slow(
+    job: WorkerGroupOptions,
+    executionMs: readonly number[],
+    slowEvery = 1,
+  ): Promise<WorkerGroupOptions> {
+    const options = await rig.onGpus({ ...twoPasses, timeoutSeconds, ...job }, { delayMs: 0, slowEvery });
     const envByWorker = executionMs.map((each, rank) => ({
       ...options.envByWorker?.[rank],
       ...emulatorVariables({ executionMs: each }),
@@ -29,13 +33,18 @@ describe('emulated GPUs whose pass is longer than the timeout', function () {
   }
 
   for (const sharding of ['None', 'Full'] as const) {
+    // A sharded pass has about 11 executions of the small program, and 80 of Llama. Only one or two of them are slow,
+    // which keeps the test short, and still leaves more than the timeout between two collectives.
+    const slowEvery = sharding === 'Full' ? { small: 9, llama: 40 } : { small: 1, llama: 1 };
+
     it(`finish with sharding ${sharding} ${sharding === 'None' ? '@native @slow' : '@long'}`, async () => {
-      await complete(rig, await slow({ sharding, steps: 1 }, [11_000, 11_000]));
+      const { reports } = await complete(rig, await slow({ sharding, steps: 1 }, [11_000, 11_000], slowEvery.small));
+      assert.ok(reports[0]!.trained.seconds > 2 * timeoutSeconds);
     });
 
     it(`stop with a checkpoint in the middle, with unequal rows and speeds and sharding ${sharding} @long`, async () => {
       const job = { sharding, globalBatchSize: 3, steps: 20, gracePeriodSeconds: 1200 };
-      const workers = rig.start(await slow(job, [7000, 11_000]));
+      const workers = rig.start(await slow(job, [7000, 11_000], slowEvery.small));
       await workers[0]!.waitForOutput(/from step 0 to/);
       await sleep(20_000);
       workers[1]!.signal('SIGTERM');
@@ -57,8 +66,20 @@ describe('emulated GPUs whose pass is longer than the timeout', function () {
       writeFileSync(data, rows.join('\n'));
       const parameters = { model, data, sequenceLength: 32, validationSplit: 0 };
       const job = { program: { builtin: 'causal-lm' }, parameters, sharding, microBatchSize: 2, steps: 1 } as const;
-      const { reports } = await complete(rig, await slow({ ...job, globalBatchSize: 8 }, [7000, 11_000]));
+      const options = await slow({ ...job, globalBatchSize: 8 }, [7000, 11_000], slowEvery.llama);
+      const { reports } = await complete(rig, options);
       assert.ok(reports[0]!.trained.seconds > 2 * timeoutSeconds);
+    });
+
+    it(`name a rank whose GPU hangs, with sharding ${sharding} @native @slow`, async () => {
+      // This execution is within a pass, so a sharded peer cannot finish the step either.
+      const hangingExecution = 61;
+      const workers = rig.start(await slow({ sharding, steps: 100 }, [0, 3_600_000], hangingExecution));
+      const { termination } = await workers[0]!.ended;
+      assert.match(workers[0]!.output, /first step after/);
+      assert.equal(termination?.blamedRank, 1, outputs(workers));
+      assert.match(termination.message, /allReduceTimeout\): rank 1 had not (finished step|reached the collective)/);
+      assert.match(termination.message, /within 10 s/);
     });
   }
 

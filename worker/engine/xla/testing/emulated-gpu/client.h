@@ -87,7 +87,8 @@ class Client {
       donor.is_donated = true;
       donor.memory = nullptr;
     }
-    Occupy(std::chrono::milliseconds(Setting("EMULATED_GPU_EXECUTION_MS", 0)));
+    const bool is_slow = ++executions_ % Setting("EMULATED_GPU_SLOW_EVERY", 1) == 0;
+    if (is_slow) Occupy(std::chrono::milliseconds(Setting("EMULATED_GPU_EXECUTION_MS", 0)));
     Gpu().Add(compute_, [=, scratch = temp.get()] {
       Poison(scratch, kernel->temp_bytes);
       if (Setting("EMULATED_GPU_COMPUTES", 1) == 1) return kernel->Run(parameters, results);
@@ -173,6 +174,7 @@ class Client {
   }
 
   const Stream compute_ = streams.Get(compute_handle, "PJRT_Client_Create");
+  std::atomic<size_t> executions_ = 0;
 };
 
 }  // namespace emulated

@@ -35,6 +35,8 @@ const variables = {
   computes: 'EMULATED_GPU_COMPUTES',
   /** Each execution takes this much longer, without using a core. */
   executionMs: 'EMULATED_GPU_EXECUTION_MS',
+  /** With N, `executionMs` applies only to every Nth execution. By default 1. */
+  slowEvery: 'EMULATED_GPU_SLOW_EVERY',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */
   ledger: 'EMULATED_GPU_LEDGER',
   /** The speed of each rank's link. It does not apply if all ranks of a communicator have the same NCCL_HOSTID. */
