@@ -1,4 +1,5 @@
-# deploy/tools/codegen/main.ts runs this for every folder of worker/ that holds a .proto file.
+# deploy/tools/codegen/main.ts runs this for every folder of worker/ that holds a .proto file, and has no
+# template of its own.
 version: v2
 plugins:
   - local: protoc-gen-ts_proto

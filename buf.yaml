@@ -2,3 +2,4 @@ version: v2
 modules:
   - path: worker/membership
   - path: worker/rank/tensorboard
+  - path: worker/models/export/onnx

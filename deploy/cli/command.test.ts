@@ -119,7 +119,12 @@ describe('parseCommand', () => {
 
   it('says which value an option expects', () => {
     for (const [start, flags, values, expected] of [
-      ['export a', '--format <name>', ['safetensor'], 'tfjs, safetensors or huggingface.\n(Did you mean safetensors?)'],
+      [
+        'export a',
+        '--format <name>',
+        ['safetensor'],
+        'tfjs, safetensors, huggingface or onnx.\n(Did you mean safetensors?)',
+      ],
       ['up', '--port <n>', ['99999'], 'an integer from 1 to 65535.'],
       ['start', '--directory <dir>', ['', '--json'], 'a value.'],
       ['explain a', '--bucket <n>', ['x', ''], 'an integer of at least 0.'],

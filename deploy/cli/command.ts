@@ -1,5 +1,6 @@
 import { Argument, Command, CommanderError, InvalidArgumentError, Option } from '@commander-js/extra-typings';
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { version } from '@hayate/crds/version.ts';
 import { gpuModels } from '@hayate/worker/engine/gpu-models.ts';
@@ -42,14 +43,19 @@ function seconds(text: string): number {
   return Number.isFinite(result) ? result : invalid('a duration such as 50us or 2ms');
 }
 
-const modelFormats = ['tfjs', 'safetensors', 'huggingface'] as const;
+const modelFormats = ['tfjs', 'safetensors', 'huggingface', 'onnx'] as const;
 
 function modelFormat(text: string): (typeof modelFormats)[number] {
   const format = modelFormats.find((name) => name === text);
   if (format !== undefined) return format;
   const suggestion = nearest(text, modelFormats);
   const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
-  throw new InvalidArgumentError(`Expected tfjs, safetensors or huggingface.${hint}`);
+  throw new InvalidArgumentError(`Expected tfjs, safetensors, huggingface or onnx.${hint}`);
+}
+
+function mapping(text: string): Record<string, unknown> {
+  const value = parseValue(text);
+  return isObject(value) ? value : invalid('a mapping such as { units: 64 }');
 }
 
 /** Parses a location, or a source in the YAML of a manifest. */
@@ -241,7 +247,9 @@ function defineCommands(program: Command) {
         'the stop tokens of the model. An older checkpoint or run is exported only if you name it.',
     )
       .addArgument(source)
-      .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
+      .option('--format <name>', 'write only the model, as tfjs, safetensors, huggingface or onnx', modelFormat)
+      .option('--program <file>', "for onnx: run this program to get the model's own classes", string)
+      .option('--parameters <yaml>', "for --program: the job's training.parameters, if the program needs them", mapping)
       .addOption(
         new Option('--merge', 'write a whole Hugging Face model for serving, with its LoRA adapter merged').conflicts(
           'format',

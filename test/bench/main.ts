@@ -26,6 +26,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   recurrent: () => import('./features/recurrent.ts'),
   restarts: () => import('./restarts.ts'),
   nodes: () => import('./nodes/main.ts'),
+  onnx: () => import('./onnx/main.ts'),
   order: () => import('./order.ts'),
   planning: () => import('./planning/main.ts'),
   'quantized-files': () => import('./large-weights/quantized.ts'),

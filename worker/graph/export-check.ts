@@ -118,12 +118,7 @@ function isSameInPlain(session: Session, numbers: ValueNumbers, inputs: Tensor[]
 /** Loads the saved topology, with the program's classes registered. Throws {@link GraphError} if that fails. */
 async function rebuild(tree: LayerTree, { topology }: SavedModel): Promise<LayerTree> {
   const custom = tree.nodes.filter(({ layer }) => isCustom(layer));
-  const { classNameMap } = tf.serialization.SerializationMap.getMap();
-  const registered = { ...classNameMap };
-  for (const { layer } of custom) {
-    const own = layer.constructor as (typeof classNameMap)[string][0];
-    classNameMap[layer.getClassName()] = [own, own.fromConfig];
-  }
+  using _classes = withClassesOf(custom.map(({ layer }) => layer));
   using _quiet = muteTfjsWarnings();
   // An app draws other random numbers than the job did.
   using _random = override(Math, { random: generator(0, 2) });
@@ -136,10 +131,22 @@ async function rebuild(tree: LayerTree, { topology }: SavedModel): Promise<Layer
     if (name === undefined) throw notRebuilt(custom, `fails: ${messageOf(error).split('\n')[0]}`);
     const advice = 'pass its class to tf.serialization.registerClass';
     throw new GraphError('unsupported', `the export would not load, because the ${kind} ${name} is unknown; ${advice}`);
-  } finally {
-    for (const { layer } of custom) delete classNameMap[layer.getClassName()];
-    Object.assign(classNameMap, registered);
   }
+}
+
+/** Registers the classes of `layers` until the result is disposed. */
+export function withClassesOf(layers: readonly Layer[]): Disposable {
+  const { classNameMap } = tf.serialization.SerializationMap.getMap();
+  const registered = { ...classNameMap };
+  for (const layer of layers) {
+    const own = layer.constructor as (typeof classNameMap)[string][0];
+    classNameMap[layer.getClassName()] = [own, own.fromConfig];
+  }
+  const restore = () => {
+    for (const layer of layers) delete classNameMap[layer.getClassName()];
+    Object.assign(classNameMap, registered);
+  };
+  return { [Symbol.dispose]: restore };
 }
 
 /** Returns a session for the rebuilt model, whose weights are the same graph values as those of the program's model. */

@@ -306,9 +306,10 @@ describe('hayate export', () => {
         const file = await putCheckpoint(8, elements);
         const deleting = {
           ...request,
-          get format() {
+          format: 'safetensors' as const,
+          get dtype() {
             rmSync(file, { force: true });
-            return 'safetensors' as const;
+            return 'float32' as const;
           },
         };
         await assert.rejects(

@@ -31,6 +31,7 @@ import {
 } from './find.ts';
 import { findOnVolume, requiredStepOf } from './from-cluster.ts';
 import { type Lookup, localRunOf } from './local-run.ts';
+import { onnxAdvice, translateModel } from './onnx.ts';
 
 /** What to export from: a local run, a checkpoint directory, a checkpoint file, or the name of a job. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -51,6 +52,10 @@ export async function exportModels(
     const advice = 'it must be a path or s3://BUCKET/PREFIX; for another service, export to a folder and upload that';
     throw new CommandError('BadInput', `--output is ${output}, but ${advice}`);
   }
+  if (request.format === 'onnx' && (request.dtype ?? 'float32') !== 'float32')
+    throw new CommandError('BadInput', 'an ONNX file is written in float32; omit --dtype');
+  if (request.format !== 'onnx' && (request.program ?? request.parameters) !== undefined)
+    throw new CommandError('BadInput', 'only --format onnx needs the program; omit --program and --parameters');
   const selector = best ? 'best' : step;
   for await (const checkpoints of checkpointsOf(request, selector, { command: 'export', terminal, signal, env }))
     await exportNewest(checkpoints, selector, request, terminal, signal);
@@ -82,8 +87,10 @@ async function exportNewest(
   const { step, model } = await unlessAborted(checkpoints.load(file, base), signal).catch((error: unknown) => {
     throw withAdviceOnDamage(error, checkpoints, selector);
   });
-  const { format, dtype } = request;
-  const merge = await unlessAborted(shouldMerge(job, model, request, terminal), signal);
+  const { dtype } = request;
+  const onnx = request.format === 'onnx' ? await translateModel(model, request, terminal.cwd) : undefined;
+  const format = request.format === 'onnx' ? { onnx: onnx!.files } : request.format;
+  const merge = await unlessAborted(shouldMerge(job, model, { ...request, format }, terminal), signal);
   try {
     const options = { dtype, merge, beforeReplacing, onDownload, onProgress, signal, setting: '--output' };
     await exportModel(directory, model, format, options);
@@ -98,6 +105,7 @@ async function exportNewest(
   const exported = describeExport(model, { format, merge });
   const weights = exported ?? formatCount(model.layers.weights.length, 'weight');
   terminal.write(`${job}: ${weights} after ${formatCount(step, 'step')}, in ${shown}\n`);
+  if (onnx !== undefined) terminal.write(`${onnxAdvice(onnx, model, shown).join('\n')}\n`);
   if (selector === 'best' && step === 0) {
     const why = 'no validation was better than the one before training; omit --best to export the last model';
     terminal.writeError(`${job}: warning: the best model is untrained, since ${why}\n`);
@@ -106,11 +114,13 @@ async function exportNewest(
   if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
 }
 
+type MergeRequest = Pick<CommandOf<'export'>, 'adapter' | 'merge'> & Parameters<typeof describeExport>[1];
+
 /**
  * Whether to merge a LoRA adapter. By default, it is merged if it would not behave like the job's model in PEFT.
  * @throws CommandError if `--adapter` cannot be obeyed, or if the default merge lacks the base model
  */
-async function shouldMerge(job: string, model: Model, request: CommandOf<'export'>, terminal: Terminal) {
+async function shouldMerge(job: string, model: Model, request: MergeRequest, terminal: Terminal) {
   if (request.adapter && describeExport(model, {}) !== 'LoRA adapter')
     throw new CommandError('BadInput', `job ${job} has no LoRA adapter for a pretrained model; omit --adapter`);
   const lost = request.adapter ? [] : lostInExport(model, request);

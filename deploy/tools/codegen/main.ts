@@ -1,7 +1,15 @@
 /** Writes the generated files. With `--check`, fails if they are out of date. */
 
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, globSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempDisposableSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
@@ -39,7 +47,9 @@ function protocols(): (readonly [string, string])[] {
   );
   return [...folders].sort().flatMap((folder) => {
     using out = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-generate-'));
-    execFileSync(path.join(bin, 'buf'), ['generate', folder, '--template', 'buf.gen.yaml', '--output', out.path], {
+    const ownTemplate = path.join(folder, 'buf.gen.yaml');
+    const template = existsSync(path.join(root, ownTemplate)) ? ownTemplate : 'buf.gen.yaml';
+    execFileSync(path.join(bin, 'buf'), ['generate', folder, '--template', template, '--output', out.path], {
       cwd: root,
       env: { ...process.env, PATH: `${bin}:${process.env.PATH}` },
       stdio: ['ignore', 'inherit', 'inherit'],

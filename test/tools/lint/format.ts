@@ -5,7 +5,8 @@ import { overlongComments } from './comment-width.ts';
 
 const isCheck = process.argv.includes('--check');
 const files = globSync(['*', '.ci/*', '{charts,crds,deploy,docs,operator,test,worker}/**'], {
-  exclude: ['**/node_modules', '**/generated'],
+  // ONNX's schema is an unchanged copy.
+  exclude: ['**/node_modules', '**/generated', '**/onnx.proto'],
 });
 const matching = (pattern: RegExp) => files.filter((file) => pattern.test(file));
 const isHandWritten = (file: string) => !readFileSync(file, 'utf8').startsWith('<!-- Generated');

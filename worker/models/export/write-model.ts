@@ -35,8 +35,11 @@ import {
 import { type PageOptions, reportPage } from './page/page.ts';
 import { type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
-/** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
-export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
+/**
+ * `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. The caller makes the files of `onnx`, because that
+ * traces the model and may need its program.
+ */
+export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page' | { onnx: ModelFile[] };
 
 /** Returns the Hugging Face format if the model supports it, and otherwise TensorFlow.js and safetensors. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
@@ -70,6 +73,7 @@ export async function filesOf(
   format: ModelFormat,
   options: FormatOptions = {},
 ): Promise<ModelFile[]> {
+  if (typeof format === 'object') return format.onnx;
   const model = dequantized(trained);
   // Open the base model now, so that an unreadable base model fails the export before any file is replaced.
   if ((format === 'tfjs' || format === 'safetensors') && model.base?.tensors.length) await model.base.open();
@@ -140,6 +144,7 @@ export async function writeModel(
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
+    (written.has('model.onnx') && name === 'model.onnx.data') ||
     (!keepsBase && replaces('huggingface') && (isReplaced(name) || isCopiedFile(name)));
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));

@@ -1,4 +1,4 @@
-import { backend_util } from '@tensorflow/tfjs-core';
+import { type EpilogueAttrs, selu } from '../../../kernel-attributes.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { abs, add, and, clamp, compare, exp, max, mul, negate, type Operand, select, unary } from '../stablehlo/ops.ts';
 import { convert, f32, widen } from '../stablehlo/types.ts';
@@ -14,8 +14,6 @@ function elu(x: Tensor, alpha = 1): Tensor {
 }
 
 export type EpilogueInputs = Inputs<never, 'bias' | 'preluActivationWeights'>;
-
-export type EpilogueAttrs = { activation?: backend_util.Activation; leakyreluAlpha?: number };
 
 /**
  * Adds the bias to the `product` of a fused matmul or convolution, and then applies the activation. The bias is first
@@ -49,8 +47,7 @@ export const activations: Lowerings = {
   Relu: ({ x }: Inputs<'x'>) => relu(x),
   Relu6: ({ x }: Inputs<'x'>) => relu6(x),
   ReluGrad: reluGrad,
-  Selu: ({ x }: Inputs<'x'>) =>
-    mul(elu(x, backend_util.SELU_SCALEALPHA / backend_util.SELU_SCALE), backend_util.SELU_SCALE),
+  Selu: ({ x }: Inputs<'x'>) => mul(elu(x, selu.alpha), selu.scale),
   Sigmoid: ({ x }: Inputs<'x'>) => sigmoid(x),
   Softplus: ({ x }: Inputs<'x'>) => add(relu(x), unary('log_plus_one')(exp(negate(abs(f32(x)))))),
   Step: step,

@@ -1,3 +1,4 @@
+import type { EpilogueAttrs } from '../../../kernel-attributes.ts';
 import { elementsOf } from '../../../tensor.ts';
 import { convWindow, type Window } from '../../../window.ts';
 import type { Attributes, Tensor } from '../stablehlo/builder.ts';
@@ -17,7 +18,7 @@ import {
   transpose,
 } from '../stablehlo/ops.ts';
 import { convert } from '../stablehlo/types.ts';
-import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
+import { type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowering, Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, spatialAxes } from './spatial.ts';
 

@@ -1,4 +1,5 @@
 import { fp8MaxCode, fp8MinMaximum, fp8WordsPerRow, hasFp8Units } from '../../../fp8.ts';
+import type { EpilogueAttrs } from '../../../kernel-attributes.ts';
 import { inputFeaturesOf, isStack } from '../../../quantized-matrix.ts';
 import { elementsOf } from '../../../tensor.ts';
 import { dimensionNumbers, type Tensor } from '../stablehlo/builder.ts';
@@ -21,7 +22,7 @@ import {
   unary,
 } from '../stablehlo/ops.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
-import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
+import { type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 /* Kernels for frozen weights in FP8. See engine/fp8.ts. The attribute `shape` is the weight's unquantized shape. */

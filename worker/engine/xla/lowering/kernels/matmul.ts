@@ -1,3 +1,4 @@
+import type { EpilogueAttrs } from '../../../kernel-attributes.ts';
 import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { type Capture, switchCase } from '../stablehlo/control.ts';
@@ -14,7 +15,7 @@ import {
   sub,
   transpose,
 } from '../stablehlo/ops.ts';
-import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
+import { type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 type MatMulAttrs = EpilogueAttrs & {

@@ -1,3 +1,4 @@
+import type { EpilogueAttrs } from '../../../kernel-attributes.ts';
 import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
@@ -20,7 +21,7 @@ import {
   sub,
 } from '../stablehlo/ops.ts';
 import { f32 } from '../stablehlo/types.ts';
-import { type EpilogueAttrs, epilogue, reluGrad } from './activation.ts';
+import { epilogue, reluGrad } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 type BatchNormAttrs = EpilogueAttrs & { epsilon: number; momentum: number };

@@ -1,4 +1,5 @@
-import { backend_util, slice_util, util } from '@tensorflow/tfjs-core';
+import { util } from '@tensorflow/tfjs-core';
+import { blockMove, resolveAxes, resolveSlice, splitSizes } from '../../../kernel-attributes.ts';
 import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
@@ -30,7 +31,7 @@ type Axis = { axis: number };
 function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | number[] }): Tensor[] {
   const axis = axisOf(attrs.axis, x.shape.length);
   let end = 0;
-  return backend_util.prepareSplitSize(x as never, structuredClone(attrs.numOrSizeSplits), axis).map((size) => {
+  return splitSizes(x.shape, attrs.numOrSizeSplits, axis).map((size) => {
     end += size;
     return sliceAxis(x, axis, end - size, size);
   });
@@ -80,9 +81,8 @@ function batchToSpace({ x }: Inputs<'x'>, attrs: { blockShape: number[]; crops: 
 }
 
 function moveBlocks(x: Tensor, block: number[], toSpace: boolean): Tensor {
-  const blocks = reshape(x, backend_util.getReshaped([...x.shape], block, elementsOf(block), toSpace));
-  const moved = transpose(blocks, backend_util.getPermuted(blocks.shape.length, block.length, toSpace));
-  return reshape(moved, backend_util.getReshapedPermuted([...x.shape], block, elementsOf(block), toSpace));
+  const { split, order, joined } = blockMove(x.shape, block, toSpace);
+  return reshape(transpose(reshape(x, split), [...order]), joined);
 }
 
 function broadcastArgs({ s0, s1 }: Inputs<'s0' | 's1'>): Tensor {
@@ -150,10 +150,10 @@ export const shapes: Lowerings = {
     pad(x, attrs.paddings, attrs.constantValue),
   Reshape: ({ x }: Inputs<'x'>, { shape }: { shape: number[] }) =>
     reshape(x, util.inferFromImplicitShape(shape, elementsOf(x.shape))),
-  Reverse: ({ x }: Inputs<'x'>, { dims }: { dims: number[] }) => reverse(x, util.parseAxisParam(dims, [...x.shape])),
+  Reverse: ({ x }: Inputs<'x'>, { dims }: { dims: number[] }) => reverse(x, resolveAxes(dims, x.shape)),
   Row: rowOf,
   Slice: ({ x }: Inputs<'x'>, { begin, size }: { begin: number[]; size: number[] }) =>
-    slice(x, ...(slice_util.parseSliceParams(x as never, begin, size) as [number[], number[]])),
+    slice(x, ...resolveSlice(x.shape, begin, size)),
   SpaceToBatchND: spaceToBatch,
   SplitV: split,
   Tile: tile,
