@@ -43,7 +43,7 @@ describe('hayate export --format onnx @e2e', () => {
   after(() => rmSync(work, { recursive: true }));
 
   it('asks for the program and its parameters, and then predicts in the units of the target', async () => {
-    await assert.rejects(exportHouses(), /has the layer Gain, which is not built in; add --program/);
+    await assert.rejects(exportHouses(), /has the layer Gain, which is not built in; --program must name/);
     await assert.rejects(exportHouses('--program', 'program.js'), /other values for factor; .*--parameters/);
     assert.ok(!existsSync(path.join(work, 'houses')));
     const output = await exportHouses('--program', 'program.js', '--parameters', '{ factor: 2 }');

@@ -24,7 +24,8 @@ export function onnxAdvice({ inputs, fixedBatchSize }: OnnxExport, model: Model,
     fixedBatchSize !== undefined &&
       `The model depends on its batch size, so the file takes only batches of ${fixedBatchSize}.`,
     preprocessing && 'Give it images as (pixel / 255 - mean) / std, with the values in its metadata "preprocessing".',
-    dataset?.['csv'] !== undefined && 'Give it features as "csv" in its metadata "dataset" encodes them.',
+    dataset?.['csv'] !== undefined &&
+      'Encode each row as its metadata "dataset" says under "csv". The outputs need no scaling.',
   ];
   return [
     ...notes.filter((note) => typeof note === 'string'),

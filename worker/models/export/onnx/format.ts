@@ -67,7 +67,7 @@ async function loadTopology({ topology }: SavedModel): Promise<LayersModel> {
   } catch (cause) {
     const [, kind, name] = /^Unknown (\w+): (\S+)\./.exec((cause as Error).message) ?? [];
     if (name === undefined) throw cause;
-    const advice = 'add --program with the file of the program that defines it';
+    const advice = "--program must name the job's program, which defines it";
     throw new GraphError('unsupported', `the model has the ${kind} ${name}, which is not built in; ${advice}`, {
       cause,
     });
