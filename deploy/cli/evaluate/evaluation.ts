@@ -26,7 +26,7 @@ export interface EvaluationRequest {
 
 /** These have changed the model that the job has started from. Its export has them already. */
 const startParameters = ['revision', 'config', 'addedTokens'];
-/** These say how the job has held its own model. Another model is scored as its files have it. */
+/** These parameters apply only to the job's own model. Another model is scored as it is stored. */
 const tuningParameters = ['lora', 'quantization'];
 const scheduleParameters = [
   'validationEverySteps',

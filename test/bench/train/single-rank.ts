@@ -89,7 +89,8 @@ export async function trainSingleRank(
   const peakBytes = Math.max(...stepPeaks.map(({ measuredBytes }) => measuredBytes));
   // Disposing an XLA engine frees its buffers anyway.
   if (engine.compiler === undefined) await trainer.finish(async () => state);
-  const [first, last] = [endedMs[warmupSteps], endedMs[counted]] as [number, number];
+  const first = endedMs[warmupSteps]!;
+  const last = endedMs[counted]!;
   return {
     peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */

@@ -59,7 +59,7 @@ function doubtAbout({ hashes, folders, isComplete }: TrainedRows, scoredFolders:
 /** Returns the warning of an evaluation that has scored trained rows, or may have. */
 export function trainedRowsProblem(counts: Record<'scored' | 'trained', number>, { doubt }: RowJudge) {
   const unclear = doubt && `trained rows cannot be told from new ones, because ${doubt}`;
-  const advice = "to score only the job's held-out rows, leave out --data, or set validationSplit as in its training";
+  const advice = "to score only the job's validation set, leave out --data, or set validationSplit as in its training";
   if (counts.trained === 0)
     return unclear && `${unclear}; if this data has trained rows, the metrics look too good; ${advice}`;
   const share = `${formatInteger(counts.trained)} of the ${formatCount(counts.scored, 'scored row')}`;

@@ -14,7 +14,7 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { ExtraCheckpoint } from '../../step/extra-checkpoint.ts';
 
 export interface LossTrackerOptions extends JobLocation {
-  /** Its failures are ignored, because a record that is out of date only makes the interval less exact. */
+  /** Storage errors are ignored, because an outdated record only makes the checkpoint interval less exact. */
   storage: Storage;
   /** Monotonic milliseconds. */
   clock: () => number;

@@ -96,7 +96,7 @@ async function reviewTrainedRows(
   }
   const judge = judgeOf(earlier, split.rows.folders);
   const { sources = [], contentDigests: digests = [] } = identity.dataPlan ?? {};
-  // Without hashes, the model's record of its sources still tells whether the held-out rows are new.
+  // Without hashes, the model's record of its sources still tells whether the validation rows are new.
   const goesByRecord = judge.doubt !== undefined && sources.some(({ use }) => use === 'heldOut');
   const doubt = goesByRecord ? undefined : judge.doubt;
   context.privateResults.judgeRows({ ...judge, doubt }, (warning) => context.telemetry.warn(warning));
