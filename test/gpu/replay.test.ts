@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
+import { fitsPool, requestsOf } from '../../worker/compile/budget/fragmentation.ts';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
-import { fitsPool, requestsOf } from '../../worker/compile/budget/replay.ts';
 import { hostBytes } from '../../worker/compile/build.ts';
 import { estimatedTarget } from '../../worker/compile/plan-target.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';

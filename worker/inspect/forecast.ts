@@ -2,11 +2,11 @@ import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.
 import { compareSchedules, withoutOverlap } from '../communication/schedule/comparison.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import { scaled } from '../communication/schedule/predict-step.ts';
-import { fewerPods, fewestRanks, withInt4 } from '../compile/alternatives.ts';
+import { fewerPods, fewestRanks, withInt4 } from '../compile/advice/alternatives.ts';
+import { checkedDoublings } from '../compile/advice/other-sizes.ts';
 import { type Candidate, describeCandidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
-import { checkedDoublings } from '../compile/other-sizes.ts';
 import type { Planner } from '../compile/planner.ts';
 import { assumedAllReduce, timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';

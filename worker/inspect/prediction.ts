@@ -3,7 +3,7 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-report.ts';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
-import type { FewerPods } from '../compile/alternatives.ts';
+import type { FewerPods } from '../compile/advice/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
 import type { LinkOverrides } from '../compile/machine.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';

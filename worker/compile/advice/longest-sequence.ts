@@ -1,8 +1,8 @@
-import { type Candidate, canRun } from './budget/estimate.ts';
-import { withAllocatorMargin } from './budget/peak.ts';
-import { queryBlockCountOf } from './chunks/split-attention.ts';
-import { Planner } from './planner.ts';
-import { stepWork } from './step-work.ts';
+import { type Candidate, canRun } from '../budget/estimate.ts';
+import { withAllocatorMargin } from '../budget/peak.ts';
+import { queryBlockCountOf } from '../chunks/split-attention.ts';
+import { Planner } from '../planner.ts';
+import { stepWork } from '../step-work.ts';
 
 /** Each try traces the model again, which takes seconds. */
 const maxTries = 4;

@@ -1,21 +1,21 @@
 import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
-import { minQuantizationSpeedup } from '../communication/schedule/advice.ts';
-import { dequantizingKernels, isDequantizing } from '../engine/quantized-matrix.ts';
-import { elementsOf } from '../engine/tensor.ts';
-import { formatCount } from '../format.ts';
-import type { ShorterLength } from '../graph/example.ts';
-import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
-import { maxAdvisedRanks, smallestWorldSize } from './budget/fewest-ranks.ts';
-import { usesLastResorts } from './budget/last-resorts.ts';
-import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
-import { describeRefusal, type Remedy } from './budget/report.ts';
-import { maxForwardSegments } from './budget/search-space.ts';
-import type { Strategy } from './budget/strategy.ts';
+import { minQuantizationSpeedup } from '../../communication/schedule/advice.ts';
+import { dequantizingKernels, isDequantizing } from '../../engine/quantized-matrix.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { formatCount } from '../../format.ts';
+import type { ShorterLength } from '../../graph/example.ts';
+import { type Candidate, canRun, updateSeconds } from '../budget/estimate.ts';
+import { maxAdvisedRanks, smallestWorldSize } from '../budget/fewest-ranks.ts';
+import { usesLastResorts } from '../budget/last-resorts.ts';
+import { withAllocatorMargin, withoutAllocatorMargin } from '../budget/peak.ts';
+import { describeRefusal, type Remedy } from '../budget/report.ts';
+import { maxForwardSegments } from '../budget/search-space.ts';
+import type { Strategy } from '../budget/strategy.ts';
+import { workingShards } from '../planned-sharding.ts';
+import type { Planner } from '../planner.ts';
+import { timeOfUpdate } from '../update-operations.ts';
 import { fitsUnpacked, longestSequence, sequenceLengthOf, withParameters } from './longest-sequence.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
-import { workingShards } from './planned-sharding.ts';
-import type { Planner } from './planner.ts';
-import { timeOfUpdate } from './update-operations.ts';
 
 /* Estimates the memory and speed that a job would have with a different world size or other settings. */
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { fitsPool, fitsPoolSafely, type MemoryRequest } from './replay.ts';
+import { fitsPool, fitsPoolSafely, type MemoryRequest } from './fragmentation.ts';
 
 const gibibyte = 2 ** 30;
 const allocate = (id: number, gibibytes: number): MemoryRequest => ({ id, bytes: gibibytes * gibibyte });

@@ -1,10 +1,10 @@
 import { maxReplicas } from '@hayate/crds/workers.ts';
 import { fillsEveryRank, paddingOfStep } from '@hayate/crds/world-size.ts';
-import type { Doublings } from '../communication/schedule/advice.ts';
-import { canRun } from './budget/estimate.ts';
-import { usesLastResorts } from './budget/last-resorts.ts';
-import type { Strategy } from './budget/strategy.ts';
-import type { Planner } from './planner.ts';
+import type { Doublings } from '../../communication/schedule/advice.ts';
+import { canRun } from '../budget/estimate.ts';
+import { usesLastResorts } from '../budget/last-resorts.ts';
+import type { Strategy } from '../budget/strategy.ts';
+import type { Planner } from '../planner.ts';
 
 /*
  * Decides whether a job could run with another number of pods or another batch size. Advice must not predict the speed

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import { openEngine } from '../engine/open.ts';
-import { loadBuiltin } from '../program/load.ts';
-import { parseParameters } from '../program/parameters.ts';
-import { peakBytes } from './budget/peak.ts';
-import { type BuildRequest, planTraining } from './build.ts';
-import { estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
+import { openEngine } from '../../engine/open.ts';
+import { loadBuiltin } from '../../program/load.ts';
+import { parseParameters } from '../../program/parameters.ts';
+import { peakBytes } from '../budget/peak.ts';
+import { type BuildRequest, planTraining } from '../build.ts';
+import { estimatedTarget, type PlanTarget, targetOf } from '../plan-target.ts';
 
 describe('the comparison with and without memory recycling', function () {
   this.timeout(60_000);

@@ -1,7 +1,7 @@
 import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
-import { fastestStrategy } from './budget/search.ts';
-import type { Strategy } from './budget/strategy.ts';
-import type { Planner } from './planner.ts';
+import { fastestStrategy } from '../budget/search.ts';
+import type { Strategy } from '../budget/strategy.ts';
+import type { Planner } from '../planner.ts';
 
 /** Two peaks count as the same unless their ratio exceeds this value. */
 const minSaving = 1.01;
