@@ -96,7 +96,7 @@ const changes: Record<string, Change> = {
   'a bit of the checkpoint': {
     act: (changed) => flipLastBit(stepFile(changed, 10)),
     warns: ['StepsLost'],
-    message: /lost 5 steps .* checksum mismatch/,
+    message: /lost at least 5 steps .* checksum mismatch/,
   },
   'the presence of the checkpoint': {
     act: (changed) => rmSync(stepFile(changed, 10)),

@@ -13,7 +13,7 @@ import { findCheckpoints } from '../../checkpoint/read.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
-import { formatEpochs } from '../../format.ts';
+import { formatCount, formatEpochs } from '../../format.ts';
 import { isCommit, type PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
@@ -212,12 +212,9 @@ function lostSteps({ reached, checkpoint }: Context['config'], { state: { step }
     why = `the checkpoint of step ${skipped.step} is unusable: ${skipped.reason}`;
   else if (checkpointStep > step)
     why = `the checkpoint of step ${checkpointStep} is not in checkpoint.directory (${checkpoint.directory}); check that it is persistent and unchanged`;
-  return [
-    {
-      reason: 'StepsLost',
-      message: `lost ${lastStep - step} steps and started again from step ${step}, because ${why}`,
-    },
-  ];
+  // The status, which gives the reached step, is updated only every few seconds.
+  const lost = `at least ${formatCount(lastStep - step, 'step')}`;
+  return [{ reason: 'StepsLost', message: `lost ${lost} and started again from step ${step}, because ${why}` }];
 }
 
 /** Merges this attempt's warnings with those of earlier attempts. For each reason, the newer warning wins. */
