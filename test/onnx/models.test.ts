@@ -179,6 +179,16 @@ describe('a model in ONNX Runtime @e2e', () => {
     assert.ok(statSync(run!.file).size < 5000);
   });
 
+  it('has the normalization of its images under the name of its input', async () => {
+    const { trained } = await savedModelOf({ model: stack([2, 2, 1], () => [layers.flatten()]) });
+    const normalization = { shape: [2, 2, 1], mean: [0.5], std: [0.25] };
+    const metadata = { preprocessing: { x: normalization } } as never;
+    const { files } = await onnxFormat({ ...trained, layers: { ...trained.layers, metadata } });
+    const [run] = await runOnnx([{ file: await writeFiles(folder, files), batches: [] }]);
+    const [inputName] = Object.keys(run!.inputs) as [string];
+    assert.deepEqual(JSON.parse(run!.metadata['preprocessing']!), { [inputName]: normalization });
+  });
+
   it('names the layer whose kernel has no translation', async () => {
     const model = (given: Tf) => stack([4], () => [own((x) => tf.cumprod(x, 1))()])(given);
     await assert.rejects(prepare({ model }), /the layer mine calls the kernel Cumprod, which has no translation/);

@@ -52,11 +52,14 @@ export async function onnxFormat(
   const { model, fixedBatchSize } = await withSession(request, (session) =>
     translateModel(session, saved, trainedBatchSize),
   );
-  const metadata = Object.fromEntries(
-    Object.entries(saved.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)]),
-  );
+  const { inputs } = model.graph;
+  const described = { ...saved.metadata };
+  // A program calls its only input `x`, but the file's reader knows only the name of the model's input.
+  const onlyPreprocessing = inputs.length === 1 ? described.preprocessing?.['x'] : undefined;
+  if (onlyPreprocessing !== undefined) described.preprocessing = { [inputs[0]!.name]: onlyPreprocessing };
+  const metadata = Object.fromEntries(Object.entries(described).map(([key, value]) => [key, JSON.stringify(value)]));
   const files = onnxFiles(model, { name: history?.job ?? 'model', metadata, tensors, maxBytes });
-  return { files, inputs: model.graph.inputs, fixedBatchSize };
+  return { files, inputs, fixedBatchSize };
 }
 
 async function loadTopology({ topology }: SavedModel): Promise<LayersModel> {

@@ -98,7 +98,8 @@ export function productKernel({ terms, outputs, transposed }: Product, tiles: Ti
         const matrixColumns = advance(matrix, transposed ? columns : offsetsOf(columns, features));
         const blocksAt = (firstInput: Value): [Value, Value] => {
           const inputs = range(firstInput, depth);
-          const [across, down] = [perColumn(inputs), perRow(inputs)];
+          const across = perColumn(inputs);
+          const down = perRow(inputs);
           const weights = advance(matrixColumns, transposed ? offsetsOf(down, outputs) : down);
           return [
             load(advance(rows, across), maskBelow(features, across)),
