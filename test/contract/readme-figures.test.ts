@@ -23,8 +23,11 @@ function rowOf(heading: string, cell: string): Record<string, string> {
   return row;
 }
 
-const assertSays = (claim: string) => assert.ok(readme.includes(claim), `README does not say "${claim}"`);
-const percent = (fraction: number) => Math.round(100 * fraction);
+/** Asserts that a row of README's table has these cells, which are compared without digit separators. */
+function assertShows(hayate: string, peer: string): void {
+  const cells = `| ${hayate} | ${peer} |`;
+  assert.ok(readme.replaceAll(/\*\*|,(?=\d)/g, '').includes(cells), `README has no row with "${cells}"`);
+}
 
 // `npm run generate` fills most of these tables from the saved reports.
 describe("README's figures are those of the benchmarks", () => {
@@ -33,9 +36,7 @@ describe("README's figures are those of the benchmarks", () => {
     const equal = rowOf('LoRA', '2 micro-batches');
     const peers = tableUnder('LoRA').filter(({ side }) => side === 'peer');
     const fastest = Math.max(...peers.map((row) => Number(row['tokens/s'])));
-    assertSays(`${(Number(ours['tokens/s']) / fastest).toFixed(2)} times as fast as PEFT's fastest run`);
-    assertSays(`allocates ${ours['allocated, GiB']} GiB and PEFT ${equal['allocated, GiB']}`);
-    assertSays(`reserves ${ours['reserved, GiB']} GiB and PEFT ${equal['reserved, GiB']}`);
+    assertShows(`${ours['tokens/s']} tokens/s`, `compiled PEFT: ${fastest}`);
 
     const log = read('test/gpu/results/fine-tuning-memory.txt');
     const [, ...peerGiB] = /^llama-8b-lora 2: .* (\S+) GiB, (\S+) reserved/m.exec(log)!;
@@ -48,46 +49,28 @@ describe("README's figures are those of the benchmarks", () => {
     assert.equal(Number(ours['tokens/s']), Math.round((1000 * tokensPerStep) / Number(stepMs)));
   });
 
-  it('for FP8', () => {
-    const stepsMs = tableUnder('LoRA in FP8').map((row) => Number(row['step, ms']));
-    const speedup = Math.min(...stepsMs.slice(0, -1)) / stepsMs.at(-1)!;
-    assertSays(`Hayate is ${speedup.toFixed(2)} times as fast as PEFT in bfloat16`);
+  it('for experts', () => {
+    const ours = rowOf('LoRA with experts', 'Hayate');
+    const peer = rowOf('LoRA with experts', 'peer');
+    assertShows(`${ours['tokens/s']} tokens/s`, `partly compiled PEFT: ${peer['tokens/s']}`);
   });
 
   it('for a memory budget', () => {
-    const rows = tableUnder('Training within a memory budget');
-    const [allocated, reserved, step] = [rows.slice(0, 3), rows.slice(3, 6), rows.slice(6)];
-    const shares = allocated.map(({ ratio }) => percent(Number(ratio)));
-    assertSays(`allocate ${Math.min(...shares)} to ${Math.max(...shares)} % of the memory`);
-    assertSays(`up to ${Math.max(...step.map(({ ratio }) => percent(Number(ratio) - 1)))} % longer`);
-
-    const isLoss = (row: Record<string, string>) =>
-      Number(row['with activation checkpointing']) < Number(row['Hayate']);
-    const count = (some: typeof rows) => ['none', 'one', 'two', 'all three'][some.filter(isLoss).length];
-    assertSays(`reserves less on ${count(reserved)}, and allocates less on ${count(allocated)}`);
+    const gpt2 = rowOf('Training within a memory budget', 'allocated, MiB');
+    const peer = `PyTorch with activation checkpointing: ${gpt2['with activation checkpointing']}`;
+    assertShows(`${gpt2['Hayate']} MiB allocated`, peer);
   });
 
-  it('for DDP, FSDP2 and PowerSGD', () => {
+  it('for DDP and FSDP2', () => {
     const gpt2 = rowOf('DDP and FSDP2 on a GPU', 'GPT-2 124M, 4 × 1 ranks');
-    assertSays(`GPT-2 takes ${gpt2['Hayate, ms']} ms per step against ${gpt2['peer, ms']} in untuned ${gpt2['peer']}`);
+    assertShows(`${gpt2['Hayate, ms']} ms per step`, `untuned ${gpt2['peer']}: ${gpt2['peer, ms']}`);
     const qwen3 = rowOf('DDP and FSDP2 on a GPU', 'Qwen3-1.7B, 2 × 1 ranks');
-    assertSays(`Qwen3-1.7B takes ${qwen3['Hayate, ms']} ms against ${qwen3['peer, ms']} in ${qwen3['peer']}`);
-    const sharded = rowOf('Full sharding on a GPU', 'ratio');
-    assertSays(`${percent(Number(sharded['peak per rank']) - 1)} % more memory than in FSDP2`);
-    const lossy = rowOf('Speed with `Int4` on a GPU', 'PowerSGD');
-    assertSays(`${lossy['Hayate with `Int4`, ms']} ms per step against PowerSGD's ${lossy['peer, ms']}`);
+    assertShows(`${qwen3['Hayate, ms']} ms per step`, `${qwen3['peer']} wins: ${qwen3['peer, ms']}`);
   });
 
   it('for scheduled all-reduce', () => {
-    const rows = tableUnder('The order with NCCL');
-    const speedups = rows.flatMap((row) => [row['lowest speedup'], row['highest speedup']]).map(Number);
-    assertSays(`speedups of ${Math.min(...speedups).toFixed(2)} to ${Math.max(...speedups).toFixed(2)}`);
-  });
-
-  it('for CPUs', () => {
-    const { ratio } = rowOf('Speed on CPUs', "README's whole chat job, first run");
-    assertSays(`${Number(ratio).toFixed(1)} times the CPU time`);
-    const losses = tableUnder('DDP on CPUs').filter((row) => Number(row['ratio']) > 1);
-    assertSays(`faster on ${['none', 'one', 'two', 'three'][losses.length]} of three tiny models`);
+    const row = rowOf('The order with NCCL', '4 × 1');
+    const range = `${row['lowest speedup']} to ${row['highest speedup']} times as fast`;
+    assertShows(range, 'Hayate without scheduled all-reduce');
   });
 });

@@ -34,10 +34,9 @@ describe('The table of recovery in the benchmarks', () => {
     assert.deepEqual(new Map(published), savedSeconds());
   });
 
-  it('is the source of the times in README', () => {
+  it('is the source of the times in its finding', () => {
     const seconds = savedSeconds();
-    const readme = readFileSync(path.join(docs, '../README.md'), 'utf8').replaceAll(/\s+/g, ' ');
-    const claim = `${seconds.get('drain')} s after a drain, and ${seconds.get('off')} s after a node lost power`;
-    assert.ok(readme.includes(claim), `README does not say "${claim}"`);
+    const claim = `from a drain in ${seconds.get('drain')} s, and from a node's loss of power in ${seconds.get('off')} s`;
+    assert.ok(section.replaceAll(/\s+/g, ' ').includes(claim), `the section does not say "${claim}"`);
   });
 });

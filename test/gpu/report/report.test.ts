@@ -280,7 +280,7 @@ describe('the docs of gpu-report', () => {
     it(`ignore a report with ${JSON.stringify(mark)}, which is kept out of git`, () => {
       const report = reportOf({ ...mark, items: measured });
       assert.equal(row(report), '| all-reduce | never | never |');
-      assert.match(table(report), /No further comparison/);
+      assert.doesNotMatch(table(report), /\|/);
       assert.match(fileOf(report), /^\.hayate\/.*-(dry-run|uncommitted)\.json$/);
     });
 });

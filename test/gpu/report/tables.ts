@@ -373,6 +373,6 @@ export function withTables(page: string, reports: readonly Report[]): string {
       .split(',')
       .map(textOf)
       .filter((text) => text !== '');
-    return `${begin}\n\n${texts.join('\n\n') || 'No further comparison has finished on a GPU.'}\n\n${end}`;
+    return [begin, ...texts, end].join('\n\n');
   });
 }
