@@ -11,7 +11,7 @@ import type { OptimizerOptions } from '../../worker/program/define.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 
 /** Settings of a compute thread that a worker's configuration cannot express. */
-export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' | 'lossChunks' | 'microBatchSize'> {
+export interface ComputeOverrides extends Pick<PlannerOptions, 'fixed' | 'microBatchSize'> {
   isBatchResident: boolean;
   /** Replaces these options of the program's optimizer. */
   optimizer?: Pick<OptimizerOptions, 'clip'> | undefined;

@@ -46,7 +46,7 @@ export const buildTestCase = (engine: Engine, testCase: TestCase): Promise<Compi
     singleRank,
     engine,
     // These models are so small that the XLA engine would never cut them.
-    forwardSegments: 1 + (seed % 3),
+    fixed: { forwardSegments: 1 + (seed % 3) },
   });
 };
 

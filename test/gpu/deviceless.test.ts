@@ -386,7 +386,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
       const config = { ...tinyLlama, vocab_size: 151_936, hidden_size: 128, head_dim: 64 };
       const bytesOf = async (name: OutputHeadName, lossChunks: number) => {
         const { validation: _, ...program } = programWithHead(name, config, 8192);
-        const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true, lossChunks };
+        const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true, fixed: { lossChunks } };
         return peakBytes(await planTraining(request, target));
       };
       for (const lossChunks of [1, 4]) {

@@ -149,7 +149,7 @@ describe("compiling the experts' kernels without a GPU @e2e @linux", function ()
 
   it('compiles them inside a loop over chunks of rows @long', async () => {
     const target = devicelessTarget(settings, gpuNamed('h100'), withPlugin);
-    const planned = await planTraining({ ...requestOf({ ...qwen3, ...loraOf(16) }), rowChunks: 4 }, target);
+    const planned = await planTraining({ ...requestOf({ ...qwen3, ...loraOf(16) }), fixed: { rowChunks: 4 } }, target);
     const outsideLoops = planned.graph.nodes.flatMap((node) => computationOf(node).calls);
     assert.ok(kernelCountOf(planned) >= 12);
     assert.ok(outsideLoops.every(({ attrs }) => !attrs['usesTriton']));

@@ -99,9 +99,9 @@ describe('fine-tuning methods', function () {
       it(`${name} gives each row the same loss if the loss is chunked, on ${engine} ${engine === 'xla' ? '@long' : ''}`, async () => {
         const { start } = await open(name, 'llama3', ['cde', 'fghijkl', 'mnopq'].map<object>(row), { prompts: [] });
         const lossesWith = async (lossChunks: number) => {
-          const { training, state } = await start(engine, {}, { lossChunks });
+          const { training, state } = await start(engine, {}, { fixed: { lossChunks } });
           const result = await trainSingleRank(training, { state, steps: 1 });
-          assert.equal(training.validation!.evaluation.lossChunks, lossChunks);
+          assert.equal(training.strategy.lossChunks, lossChunks);
           const last = postedOf(result, 'rowResults').filter(({ step }) => step === 1);
           const lines = String(Buffer.concat(last.map((each) => each.lines))).trimEnd();
           return lines.split('\n').map((line) => JSON.parse(line).outcome.loss);
@@ -126,7 +126,7 @@ describe('fine-tuning methods', function () {
       const { rows, losses } = reference.dpo['texts']!;
       const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
       for (const lossChunks of [1, 2])
-        assertClose((await train('wasm', undefined, { microBatchSize: 1, lossChunks })).losses, losses);
+        assertClose((await train('wasm', undefined, { microBatchSize: 1, fixed: { lossChunks } })).losses, losses);
     });
 
     for (const [engine, tag] of [
@@ -136,7 +136,7 @@ describe('fine-tuning methods', function () {
       it(`has TRL's losses and margin if its loss is chunked, on ${engine} ${tag}`, async () => {
         const { rows, losses, margin } = reference.dpo['texts']!;
         const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
-        const chunked = await train(engine, undefined, { lossChunks: 3, forwardSegments: 4 });
+        const chunked = await train(engine, undefined, { fixed: { lossChunks: 3, forwardSegments: 4 } });
         assertClose([...chunked.losses, marginOf(chunked.result)], [...losses, margin]);
       });
 
@@ -144,7 +144,7 @@ describe('fine-tuning methods', function () {
       const { rows, losses, margin } = reference.dpo['texts']!;
       const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
       const lastResorts = { rowChunks: 4, headGroups: 2, replay: 1, recomputation: 7 };
-      const chunked = await train('xla', undefined, { ...lastResorts, lossChunks: 2, forwardSegments: 8 });
+      const chunked = await train('xla', undefined, { fixed: { ...lastResorts, lossChunks: 2, forwardSegments: 8 } });
       assertClose([...chunked.losses, marginOf(chunked.result)], [...losses, margin]);
     });
 
@@ -195,8 +195,8 @@ describe('fine-tuning methods', function () {
 
     it('starts at ln 2 in bfloat16 with a chunked loss, and learns as without chunks @native', async () => {
       const { train } = await open('dpo', 'llama3', pairs, { lora: {} });
-      const whole = await train('xla', { precision: 'bfloat16' }, { lossChunks: 1 });
-      const { losses } = await train('xla', { precision: 'bfloat16' }, { lossChunks: 4 });
+      const whole = await train('xla', { precision: 'bfloat16' }, { fixed: { lossChunks: 1 } });
+      const { losses } = await train('xla', { precision: 'bfloat16' }, { fixed: { lossChunks: 4 } });
       assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7 && losses[3]! < Math.LN2 - 0.005, losses.join());
       assert.ok(Math.abs(losses[3]! - whole.losses[3]!) < 1e-3, `${losses[3]} instead of ${whole.losses[3]}`);
     });

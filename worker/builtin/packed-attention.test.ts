@@ -54,7 +54,7 @@ describe('causal-lm, planned for a Hopper GPU', () => {
     it(`keeps the offsets within the smallest budget, with ${lora ? 'recomputation' : 'micro-batches'} @long`, async () => {
       const parameters = { config: { num_hidden_layers: 3, intermediate_size: 512 }, lora };
       // Blocks of queries would replace the offsets by a mask.
-      const job = { batchSize: 64, queryBlocks: 1 };
+      const job = { batchSize: 64, fixed: { queryBlocks: 1 } };
       const refusal = await plan(8, parameters, { ...job, budgetBytes: 1 }).then(() => 'not refused', String);
       const budgetBytes = parseQuantity(/the smallest feasible budget is an estimated (\w+)/.exec(refusal)?.[1]);
       const { notes, calls } = await plan(8, parameters, { ...job, budgetBytes });

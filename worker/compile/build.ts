@@ -11,11 +11,10 @@ import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
 import { allowancesOf, type MemoryAccount } from '../engine/device-memory.ts';
-import { computationOf, type Engine, type ExecutableStore } from '../engine/engine.ts';
+import { type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
-import type { EvaluationGraph } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
 import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
@@ -28,7 +27,6 @@ import { expectedDoublings } from './advice/other-sizes.ts';
 import { compareRecycling } from './advice/recycling.ts';
 import { expectedBaseWeights } from './base-weights.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
-import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
 import { describeExpertFallback, ExpertKernelsFailure, expertKernelsOf } from './expert-fallback.ts';
 import { describeFp8 } from './fp8-notes.ts';
@@ -38,13 +36,14 @@ import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { type CompiledPlan, type PlannerOptions, rowPackingOf } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
-import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
+import type { EvaluationPlan } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import { describeRowPacking, type RowPacking } from './row-packing.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
+import type { Strategy } from './strategy.ts';
 import type { BuildSummary } from './summary.ts';
 import type { ModelledUpdate } from './update-operations.ts';
 
@@ -259,18 +258,6 @@ function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, p
   const gpu = target.memory!;
   const plan = { peakBytes: compiled.peakBytes, collectiveBytes: communicationBytes(compiled.graph) };
   return { totalBytes: gpu.totalBytes, poolBytes, ...plan, ...allowancesOf(gpu, machine) };
-}
-
-/** Compiles an extra forward pass that shares the training weights, for example for a smaller validation batch. */
-export async function compileEvaluation(
-  { request, graph, gathers, strategy }: CompiledTraining,
-  traced: EvaluationGraph,
-  lossChunks: number,
-): Promise<EvaluationPlan> {
-  const target = targetOf(request.engine);
-  const ordered = orderEvaluation(traced, target, { ...strategy, lossChunks }, gathers);
-  await request.engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
-  return ordered.plan(graph, target.bytesOf);
 }
 
 function describeSegments({ nodes }: Graph, { steady }: Plan): string[] {

@@ -9,10 +9,10 @@ import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
 import { fitsPoolSafely, requestsOf } from './budget/fragmentation.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
-import type { Strategy } from './budget/strategy.ts';
 import type { CompiledPlan } from './plan-builder.ts';
 import { largestAutotuningBytes } from './plan-target.ts';
 import type { Planner } from './planner.ts';
+import type { Strategy } from './strategy.ts';
 
 /** The result of a strategy search. With it, another rank or a later attempt can build the same plan. */
 interface Choice {

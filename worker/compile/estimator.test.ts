@@ -5,9 +5,9 @@ import { lowerComputation } from '../engine/xla/lowering/lower.ts';
 import { type BuildOptions, fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { updateSeconds } from './budget/estimate.ts';
-import type { Strategy } from './budget/strategy.ts';
 import { estimatedTarget } from './plan-target.ts';
 import { Planner } from './planner.ts';
+import { plainStrategy, type Strategy } from './strategy.ts';
 import { timeOfUpdate } from './update-operations.ts';
 
 const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf('NVIDIA H100'));
@@ -42,18 +42,7 @@ describe('the estimate of a deep model @integration', function () {
     it(`is that of the whole plan, for ${name}`, async () => {
       const { estimator, builder, machine, traces } = await trace(config, options);
       assert.ok(traces.training.graph.repeats);
-      const plain = {
-        recomputation: 0,
-        forwardSegments: 21,
-        lossChunks: 1,
-        rowChunks: 1,
-        headGroups: 1,
-        queryBlocks: 1,
-        replay: 0,
-        microBatches: 1,
-        regathered: 0,
-        transposedCopies: 0,
-      };
+      const plain = { ...plainStrategy, forwardSegments: 21 };
       const strategies: Strategy[] = [
         { ...plain, sharding: 'None' },
         { ...plain, sharding: 'Optimizer', recomputation: 3, forwardSegments: 42, microBatches: 2 },
@@ -110,18 +99,7 @@ describe('the estimate of a deep model @integration', function () {
 
   it('gives the first layer the executables of the others', async () => {
     const { builder } = await trace({ num_hidden_layers: 16 });
-    const strategy = {
-      recomputation: 3,
-      forwardSegments: 16,
-      lossChunks: 1,
-      rowChunks: 1,
-      headGroups: 1,
-      queryBlocks: 1,
-      replay: 0,
-      microBatches: 1,
-      regathered: 0,
-      transposedCopies: 0,
-    };
+    const strategy = { ...plainStrategy, recomputation: 3, forwardSegments: 16 };
     const { graph } = await builder.compile({ ...strategy, sharding: 'Optimizer' });
     const device = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 } as const;
     for (const role of ['forward', 'backward']) {

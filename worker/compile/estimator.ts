@@ -5,7 +5,7 @@ import type { Plan } from '../memory/plan.ts';
 import { expectedBaseWeights } from './base-weights.ts';
 import { type Estimate, updateSeconds } from './budget/estimate.ts';
 import { withAllocatorMargin } from './budget/peak.ts';
-import type { Strategy } from './budget/strategy.ts';
+import { dimensions, techniques, withOnly } from './budget/techniques.ts';
 import { stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { stateInitializers } from './initial-state.ts';
 import { secondsOfKernels } from './machine.ts';
@@ -13,6 +13,7 @@ import type { PlanBuilder } from './plan-builder.ts';
 import { type OrderedStep, plannedSharding } from './plan-step.ts';
 import { estimatedBytes } from './plan-target.ts';
 import { isFp8Projection } from './rewrites/fp8-matmuls.ts';
+import { plainStrategy, type Strategy } from './strategy.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
@@ -87,8 +88,10 @@ export class Estimator {
 
   async #samplesOf(strategy: Strategy, recycling = this.#builder.request.recycling): Promise<Samples | undefined> {
     const { repeats } = this.#builder.traces.training.graph;
-    // With replays, memory grows with the root of the depth, so the whole model is built.
-    const depths = repeats && strategy.replay === 0 ? shallowDepths(repeats, strategy.forwardSegments) : undefined;
+    const isLinear = dimensions.every(
+      (name) => !techniques[name].needsWholeModel || strategy[name] === plainStrategy[name],
+    );
+    const depths = repeats && isLinear ? shallowDepths(repeats, strategy.forwardSegments) : undefined;
     const canExtrapolate = depths?.every(({ periods }) => this.#builder.canFold(periods));
     const parts = canExtrapolate
       ? uniformStrategies(strategy).flatMap((uniform) =>
@@ -137,8 +140,7 @@ export class Estimator {
    */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
-    const { microBatches, lossChunks, rowChunks, headGroups, queryBlocks } = strategy;
-    const key = JSON.stringify([periods, microBatches, lossChunks, rowChunks, headGroups, queryBlocks, gathering]);
+    const key = JSON.stringify([periods, withOnly('appliesToEvaluation', strategy, plainStrategy), gathering]);
     if (!this.#validationBytes.has(key)) {
       const ordered = await this.#builder.orderEvaluation(strategy, step, periods);
       this.#validationBytes.set(key, ordered?.plan(step.graph, estimatedBytes(this.#builder.target)).extraBytes ?? 0);
@@ -202,8 +204,7 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
  * recomputation level 2.25 becomes 0.75 × level 2 + 0.25 × level 3.
  */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
-  const fractional = ['recomputation', 'regathered', 'transposedCopies'] as const;
-  const dimension = fractional.find((name) => !Number.isInteger(strategy[name]));
+  const dimension = dimensions.find((name) => techniques[name].isInterpolated && !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];
   const lower = Math.floor(strategy[dimension]);
   const share = strategy[dimension] - lower;

@@ -1,8 +1,8 @@
 import { hasFp8Units } from '../engine/fp8.ts';
 import { dequantizingKernels } from '../engine/quantized-matrix.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { Strategy } from './budget/strategy.ts';
 import type { PlanTarget } from './plan-target.ts';
+import type { Strategy } from './strategy.ts';
 
 const usesFp8 = ({ nodes }: Graph): boolean => nodes.some(({ kernel }) => kernel === dequantizingKernels.fp8);
 

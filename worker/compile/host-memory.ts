@@ -7,11 +7,11 @@ import type { Graph } from '../graph/graph.ts';
 import { readBufferBytes } from '../models/files/sharded-reading.ts';
 import { planRounds, stagingBytes } from './base-weights.ts';
 import { communicationBytes } from './budget/peak.ts';
-import type { Strategy } from './budget/strategy.ts';
 import { type StateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
 import { isLoadedAhead } from './plan-counts.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
+import type { Strategy } from './strategy.ts';
 
 /*
  * Estimates a rank's host memory: the training state, the buffers of a step and, on a CPU, the engine's planned peak.

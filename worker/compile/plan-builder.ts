@@ -12,7 +12,6 @@ import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import type { SearchOptions } from './budget/search-space.ts';
-import type { Strategy } from './budget/strategy.ts';
 import { ExpertKernelsFailure } from './expert-fallback.ts';
 import type { Machine, MachineOptions } from './machine.ts';
 import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
@@ -22,6 +21,7 @@ import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { foldRepeats } from './rewrites/fold-repeats.ts';
 import { chooseRowPacking, type RowPacking } from './row-packing.ts';
+import type { Strategy } from './strategy.ts';
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
@@ -145,7 +145,7 @@ export class PlanBuilder {
     const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
     const forwardSegments = depth * strategy.forwardSegments;
     const packsRows = this.#trainsPackedRows(strategy);
-    const options = { ...this.request, ...strategy, recycling, forwardSegments, packsRows };
+    const options = { ...this.request, strategy: { ...strategy, forwardSegments }, recycling, packsRows };
     return compiler ? segmentedStep(graph, optimizer, options, compiler) : eagerStep(graph, optimizer, options);
   }
 
@@ -184,6 +184,16 @@ export class PlanBuilder {
 
   microBatchSizeOf({ microBatches }: Strategy): number {
     return this.request.microBatchSize ?? Math.ceil(this.request.batchSize / microBatches);
+  }
+
+  /** Changes a strategy to the fewest micro-batches that have at most `size` samples each. */
+  withMicroBatchSize(strategy: Strategy, size: number): Strategy {
+    return { ...strategy, microBatches: Math.ceil(this.request.batchSize / size) };
+  }
+
+  /** Whether XLA compiles the whole forward pass together with its backward pass. */
+  isOneSegment({ forwardSegments }: Strategy): boolean {
+    return this.target.compiler !== undefined && forwardSegments === 1;
   }
 
   packingOf(strategy: Strategy): RowPacking | undefined {

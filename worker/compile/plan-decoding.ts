@@ -6,7 +6,8 @@ import { captureDecoding } from '../graph/capture.ts';
 import type { CacheEntry, DecodingShape } from '../graph/decoding.ts';
 import type { CompletionOptions, LossFunction, TrainingProgram } from '../program/define.ts';
 import { plannedPeakBytes } from './budget/peak.ts';
-import { type CompiledTraining, compileEvaluation } from './build.ts';
+import type { CompiledTraining } from './build.ts';
+import { compileForwardPass, headRowsOf } from './forward-passes.ts';
 import { type EvaluationPlan, traceEvaluation, withRepeatsOf } from './plan-evaluation.ts';
 import { targetOf } from './plan-target.ts';
 
@@ -59,11 +60,7 @@ export async function planDecoder(
     const cacheBytes = cache.reduce((sum, entry) => sum + 4 * elementsOf(entry.shape), 0);
     let share = Math.min(freeBytes, maxCacheBytes[training.device]) / cacheBytes;
     if (share >= 1) {
-      const plan = await compileEvaluation(
-        training,
-        { graph: withRepeatsOf(training.captured, graph), metrics: [] },
-        1,
-      );
+      const plan = await compileForwardPass(training, { graph: withRepeatsOf(training.captured, graph), metrics: [] });
       if (plan.extraBytes <= freeBytes) return { kind: 'cached', ...shape, plan, cache };
       training.request.engine.compiler?.unload(plan.graph.nodes.map(computationOf));
       share = freeBytes / plan.extraBytes;
@@ -88,16 +85,9 @@ function fastestShape(
   const isGathered = training.gathers?.groups.some(({ perUse }) => perUse.length > 0) === true;
   const fixedTokens = tokensPerWeightRead[training.device] * (isGathered ? gatherSlowdown : 1);
   const fastest = Math.sqrt((promptLength * fixedTokens) / (maxNewTokens * prompts));
-  const limit = Math.min(promptLength, headRowsOf(training) / prompts);
+  const limit = Math.min(promptLength, headRowsOf(training, trainedLengthOf(training)) / prompts);
   const chunkLength = Math.max(1, Math.floor(Math.min(limit, Math.ceil(fastest))));
   return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
-}
-
-/** How many rows of logits validation holds at once. Decoding stays within the memory budget if it holds no more. */
-function headRowsOf(training: CompiledTraining): number {
-  const { request, validation } = training;
-  const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };
-  return Math.ceil((batchSize * trainedLengthOf(training)) / lossChunks);
 }
 
 /** Undefined if the model cannot use a cache. */
@@ -137,6 +127,6 @@ async function planUncached(
     captured,
     targetOf(request.engine),
   );
-  const lossChunks = Math.max(1, Math.ceil(maxLength / headRowsOf(training)));
-  return { kind: 'uncached', maxLength, plan: await compileEvaluation(training, traced, lossChunks) };
+  const plan = await compileForwardPass(training, traced, maxLength / trainedLengthOf(training));
+  return { kind: 'uncached', maxLength, plan };
 }

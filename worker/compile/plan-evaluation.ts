@@ -5,14 +5,15 @@ import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planMemory, stepActions } from '../memory/plan.ts';
-import type { Chunking } from './budget/strategy.ts';
+import { withOnly } from './budget/techniques.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { defaultForwardSegments, type OutlineOptions } from './segments/outline.ts';
 import { type SegmentedInference, segmentInference } from './segments/segments.ts';
+import { plainStrategy, type Strategy } from './strategy.ts';
 
-export interface EvaluationPlan extends EvaluationGraph, Chunking {
+export interface EvaluationPlan extends EvaluationGraph {
   /** The traced graph, with one node per kernel. In contrast, `graph` may have one node per compiled segment. */
   captured: Graph;
   schedule: Schedule;
@@ -46,16 +47,16 @@ export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Gra
   return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }
 
-/** Orders the nodes of the validation graph. `lossChunks` is ignored if a metric needs all logits at once. */
+/** Orders the nodes of the validation graph. The loss is not chunked if a metric needs all logits at once. */
 export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,
-  { lossChunks, rowChunks, headGroups, queryBlocks }: Chunking,
+  strategy: Strategy,
   gathers: WeightGathers | undefined,
 ): OrderedEvaluation {
-  const chunked = chunkLoss(captured, lossChunks) ?? captured;
+  const chunked = chunkLoss(captured, strategy.lossChunks) ?? captured;
   const { graph, actions, idle, borrowed }: SegmentedInference = compiler
-    ? segmentInference(chunked, { ...outlineOptions(chunked, compiler), rowChunks, headGroups, queryBlocks }, gathers)
+    ? segmentInference(chunked, outlineOptions(chunked, strategy, compiler), gathers)
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
@@ -72,10 +73,6 @@ export function orderEvaluation(
       shared: new Map([...shared, ...(borrowed ?? [])]),
       extraBytes: peak.bytes - residentBytes,
       batchSize: captured.values[captured.feeds[0]!.value]!.shape[0]!,
-      lossChunks,
-      rowChunks,
-      headGroups,
-      queryBlocks,
     };
   };
   return { graph, plan };
@@ -83,12 +80,14 @@ export function orderEvaluation(
 
 function outlineOptions(
   graph: Graph,
+  ofTraining: Strategy,
   { settings, computeCapability }: Pick<Compiler, 'settings' | 'computeCapability'>,
 ): OutlineOptions {
   const { device, precision, deterministic } = settings;
   const forwardSegments = defaultForwardSegments(graph, device, false);
+  const strategy = withOnly('appliesToEvaluation', ofTraining, { ...plainStrategy, forwardSegments });
   const expertKernels = usesExpertKernels(settings);
-  return { device, precision, computeCapability, deterministic, expertKernels, recycling: true, forwardSegments };
+  return { device, precision, computeCapability, deterministic, expertKernels, recycling: true, strategy };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

@@ -17,6 +17,7 @@ import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
 import { shardableWeights, type WeightGathers } from './segments/all-gathers.ts';
 import { segmentTraining } from './segments/segments.ts';
+import type { Strategy } from './strategy.ts';
 
 export interface StepOptions {
   recycling: boolean;
@@ -27,8 +28,6 @@ export interface StepOptions {
   /** Whether the job has `steps: 0`. The plan then only places the weights in memory, and runs no training step. */
   onlyEvaluates?: boolean;
   ranks?: PodRanks;
-  /** Defaults to `None`. Any other kind needs XLA. */
-  sharding?: ShardingKind | undefined;
   bucketSizes?: BucketSizes;
   /** The dtype of gradients in XLA's all-reduce. With sharding, it applies only between pods. Default: f32. */
   gradientType?: 'f32' | 'bf16';
@@ -36,19 +35,12 @@ export interface StepOptions {
   quantizedBits?: QuantizedBits | undefined;
   /** Whether the device multiplies in FP8. The planner sets this from its target. */
   multipliesFp8?: boolean;
-  /** Each of the next eight options overrides one field of the `Strategy`. The planner chooses the unset fields. */
-  forwardSegments?: number | undefined;
-  recomputation?: number | undefined;
-  rowChunks?: number | undefined;
-  headGroups?: number | undefined;
-  queryBlocks?: number | undefined;
-  replay?: number | undefined;
-  regathered?: number | undefined;
-  transposedCopies?: number | undefined;
-  /** The number of micro-batches in a step. Defaults to 1. */
-  microBatches?: number | undefined;
+}
+
+interface StepRequest extends StepOptions {
+  strategy: Strategy;
   /** Whether a micro-batch may take several passes. */
-  packsRows?: boolean;
+  packsRows: boolean;
 }
 
 /** A training step with a fixed execution order. With XLA, compile its nodes before calling `plan`. */
@@ -67,9 +59,9 @@ export interface OrderedStep {
 }
 
 /** Decides the execution order of a training step for an engine that runs one kernel at a time. */
-export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
-  const { recycling, bucketSizes, maxSkippedSteps } = options;
-  const graph = withRecomputation(captured, options.recomputation ?? 0, options.forwardSegments);
+export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepRequest): OrderedStep {
+  const { strategy, recycling, bucketSizes, maxSkippedSteps } = options;
+  const graph = withRecomputation(captured, strategy.recomputation, strategy.forwardSegments);
   const singleRank = options.singleRank === true && !maxSkippedSteps;
   const sizes = graph.variables
     .filter(({ kind }) => kind !== 'accumulated')
@@ -113,26 +105,24 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
 export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
-  options: StepOptions,
+  options: StepRequest,
   { settings, computeCapability }: Pick<Compiler, 'settings' | 'computeCapability'>,
 ): OrderedStep {
   const { device, precision, deterministic } = settings;
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
-  const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
-  const { rowChunks, headGroups, queryBlocks, replay, gradientType = 'f32', quantizedBits } = options;
+  const { strategy, packsRows, gradientType = 'f32', quantizedBits } = options;
+  const kind = strategy.sharding;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
-  const hasMicroBatches = microBatches > 1 || options.packsRows === true;
+  const hasMicroBatches = strategy.microBatches > 1 || packsRows;
   // If each rank keeps a full copy of the weights, gathering them needs no communication. In that case, always free the
   // gathered weights after the forward pass, and gather them again for the backward pass.
-  const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
+  const regathered = sharding.frozenShards === 1 ? 1 : strategy.regathered;
   // On GPUs, do not limit the bucket size here. schedule/launches.ts splits buckets at run time, using measured times.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
   const shardingOptions = { worldSize, ranksPerPod, gradientType, quantizedBits, regathered, hasMicroBatches };
-  const { transposedCopies = 0 } = options;
-  const transposesFp8 = options.multipliesFp8 === true || transposedCopies > 0;
   const step = segmentTraining(captured, {
     optimizer,
     device,
@@ -141,18 +131,13 @@ export function segmentedStep(
     deterministic,
     expertKernels: usesExpertKernels(settings),
     recycling,
-    forwardSegments,
-    recomputation,
-    rowChunks,
-    headGroups,
-    queryBlocks,
-    replay,
+    strategy,
     allReduce,
     sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },
     shardedWeights: sharding.weights,
-    transposedCopies: transposesFp8 ? transposedCopies : undefined,
+    multipliesFp8: options.multipliesFp8,
     skipsNonFinite,
-    sharesBackward: kind === 'None' && options.packsRows === true,
+    sharesBackward: kind === 'None' && packsRows,
   });
   const { graph, buckets, gathers, prologue } = step;
   const variants = options.onlyEvaluates ? { actions: [], prologue } : step;

@@ -55,7 +55,7 @@ describe('Planner', function () {
 
   /** The peak of a sharding in its smallest form. */
   const smallestBytes = async (options: Partial<BuildRequest>) =>
-    peakBytes(await plan({ forwardSegments: layers, regathered: 1, ...options }));
+    peakBytes(await plan({ fixed: { forwardSegments: layers, regathered: 1 }, ...options }));
 
   it('shards as little as the budget requires, unless that is forbidden', async () => {
     const chosen = async (budgetBytes: number) => (await plan({ budgetBytes })).sharding.kind;
@@ -67,7 +67,7 @@ describe('Planner', function () {
   });
 
   it('holds a share of the weights, their gradients and the optimizer state, and buffers for a few layers', async () => {
-    const { plan: planned } = await plan({ sharding: 'Full', forwardSegments: layers, regathered: 1 });
+    const { plan: planned } = await plan({ sharding: 'Full', fixed: { forwardSegments: layers, regathered: 1 } });
     const bufferBytes = planned.baseBytes - (4 * weightBytes) / worldSize;
     assert.ok(bufferBytes > 0 && bufferBytes < (3.01 * weightBytes) / layers, `${bufferBytes} bytes of buffers`);
   });
@@ -264,10 +264,10 @@ describe('Planner', function () {
     });
 
   describe('with a pool', () => {
-    const fixed = { batchSize: 16_384, forwardSegments: layers, sharding: 'None' } as const;
+    const job = { batchSize: 16_384, fixed: { forwardSegments: layers }, sharding: 'None' } as const;
     const inPool = (poolBytes: number, more: Partial<BuildRequest> = {}, target = gpu) =>
       plan(
-        { ...fixed, budgetBytes: 2 ** 34, reservePool: () => poolBytes, ...more },
+        { ...job, budgetBytes: 2 ** 34, reservePool: () => poolBytes, ...more },
         { ...target, memory: { totalBytes: 2 ** 35 } },
       );
 
@@ -304,7 +304,7 @@ describe('Planner', function () {
       const reservePool = (_: number, needs?: PoolNeeds) => asked.push(needs?.autotuningBytes) && 2 ** 33;
       for (const _ of ['searched', 'stored']) await inPool(2 ** 33, { planCache, reservePool });
       // The input and two copies of the output, the weight, four pairs of red zones, and the workspace.
-      const expected = 4 * (3 * fixed.batchSize * units + units ** 2) + 4 * 2 ** 24 + 2 ** 30;
+      const expected = 4 * (3 * job.batchSize * units + units ** 2) + 4 * 2 ** 24 + 2 ** 30;
       assert.deepEqual(asked, [expected, expected]);
     });
 

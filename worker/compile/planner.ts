@@ -9,9 +9,9 @@ import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
 import { canRun } from './budget/estimate.ts';
-import { fastestStrategy } from './budget/search.ts';
 import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
+import { fastestStrategy } from './budget/techniques.ts';
 import { Estimator } from './estimator.ts';
 import { slowFp8Warnings } from './fp8-notes.ts';
 import { gradientFormatOf } from './gradient-format.ts';
@@ -94,8 +94,8 @@ export class Planner {
     const { training, optimizer, samples } = traces;
     const maySplit = request.microBatchSize === undefined && training.splitObstacle === undefined;
     const counts = microBatchCounts(request.batchSize, Math.min(samples, request.batchSize));
-    const microBatches = maySplit ? counts : counts.slice(0, 1);
-    const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches, samples }, target);
+    const splits = maySplit ? counts : counts.slice(0, 1);
+    const options = shardingOptions(request, { graph: training.graph, optimizer, splits, samples }, target);
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 

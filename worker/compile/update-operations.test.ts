@@ -80,7 +80,10 @@ describe('the predicted update of a plan', function () {
   for (const [sharding, optimizer, ranksPerPod, expected] of cases) {
     it(`is near the closed form for ${sharding} with ${JSON.stringify(optimizer)}`, async () => {
       const ranks = { worldSize: 2 * ranksPerPod, ranksPerPod };
-      const planned = await plan({ sharding, ranks, forwardSegments: layers, batchSize: largeBatch }, optimizer);
+      const planned = await plan(
+        { sharding, ranks, fixed: { forwardSegments: layers }, batchSize: largeBatch },
+        optimizer,
+      );
       const operations = timed(planned.update.operations, planned.strategy.microBatches);
       for (const r of [0.25, 4, 16]) {
         const cluster = clusterOf(planned, r, ranksPerPod);
@@ -92,7 +95,10 @@ describe('the predicted update of a plan', function () {
   }
 
   it('takes its compute times from recorded steps, and repeats them for each micro-batch', async () => {
-    const { update } = await plan({ sharding: 'None', forwardSegments: 1, batchSize: largeBatch }, { microBatches: 3 });
+    const { update } = await plan(
+      { sharding: 'None', fixed: { forwardSegments: 1 }, batchSize: largeBatch },
+      { microBatches: 3 },
+    );
     const times = [
       ['backward', 1, 100],
       ['markReady', 1, 20],

@@ -4,10 +4,11 @@ import { planAllReduce } from '../communication/schedule/plan.ts';
 import { scaled } from '../communication/schedule/predict-step.ts';
 import { fewerPods, fewestRanks, withInt4 } from '../compile/advice/alternatives.ts';
 import { checkedDoublings } from '../compile/advice/other-sizes.ts';
-import { type Candidate, describeCandidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
-import type { Strategy } from '../compile/budget/strategy.ts';
+import { type Candidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
+import { describeCandidate } from '../compile/budget/techniques.ts';
 import type { PlannedTraining } from '../compile/build.ts';
 import type { Planner } from '../compile/planner.ts';
+import type { Strategy } from '../compile/strategy.ts';
 import { assumedAllReduce, timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 

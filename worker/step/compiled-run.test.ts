@@ -16,7 +16,7 @@ const build = (engine: Engine, program: TrainingProgram, changes: Partial<BuildR
     batchSize: 8,
     seed: 7,
     recycling: true,
-    forwardSegments: 3,
+    fixed: { forwardSegments: 3 },
     engine,
     ...changes,
   });
@@ -86,7 +86,7 @@ describe('runTraining on the XLA engine @native', () => {
 
   it('computes the products and matmuls of a loss in float32 with bfloat16', async () => {
     const mixed = await openTestEngine('xla', { precision: 'bfloat16' });
-    const training = await build(mixed, varianceLoss, { singleRank: true, forwardSegments: 1 });
+    const training = await build(mixed, varianceLoss, { singleRank: true, fixed: { forwardSegments: 1 } });
     const result = await trainSingleRank(training, { steps: 2 });
     mixed.dispose();
     // The loss is w², so each step halves w.
@@ -109,7 +109,7 @@ describe('runTraining on the XLA engine @native', () => {
   }
 
   it('gives each step its own time on a CPU, even if the copy of its loss is slow', async () => {
-    const training = await build(engine, plain, { singleRank: true, forwardSegments: 1 });
+    const training = await build(engine, plain, { singleRank: true, fixed: { forwardSegments: 1 } });
     // Each execution takes a second, and the loss of every third step arrives only after the next execution.
     let executions = 0;
     const run = engine.run.bind(engine);

@@ -61,7 +61,7 @@ async function openGroup(
       seed: 7,
       recycling: true,
       engine,
-      forwardSegments: 2,
+      fixed: { forwardSegments: 2 },
       compilation: { store },
       ranks: { worldSize },
       sharding: 'None',

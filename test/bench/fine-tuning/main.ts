@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import type { Strategy } from '../../../worker/compile/budget/strategy.ts';
+import type { Strategy } from '../../../worker/compile/strategy.ts';
 import { formatBytes, formatInteger, formatPercent } from '../../../worker/format.ts';
 import { type BenchDocument, bytesOption, integerOption, machineWith } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';

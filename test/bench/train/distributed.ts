@@ -139,7 +139,7 @@ async function build(
   isFirst: boolean,
 ): Promise<BuiltGroup> {
   const { engine, device, precision, deterministic = false, isBatchResident, worldSize } = options;
-  const { recomputation, lossChunks, microBatchSize, optimizer } = options;
+  const { fixed, microBatchSize, optimizer } = options;
   const settings = { device, precision, deterministic };
   const built = await Promise.all(
     ranks.map((rank, r) =>
@@ -149,7 +149,7 @@ async function build(
           config: configOf(options, r),
           engine,
           settings,
-          overrides: { isBatchResident, recomputation, lossChunks, microBatchSize, optimizer },
+          overrides: { isBatchResident, fixed, microBatchSize, optimizer },
           compiles: isFirst && r === 0,
         },
         'built',

@@ -1,7 +1,7 @@
 import { peakBytes as predictPeakBytes } from '../../../worker/compile/budget/peak.ts';
-import type { Strategy } from '../../../worker/compile/budget/strategy.ts';
 import { type BuildRequest, buildTraining } from '../../../worker/compile/build.ts';
 import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.ts';
+import type { Strategy } from '../../../worker/compile/strategy.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { elementsOf } from '../../../worker/engine/tensor.ts';
 import { median } from '../document.ts';
@@ -17,10 +17,7 @@ import { withoutValidation } from './without-validation.ts';
 /** `stock` uses TensorFlow.js's gradient tape and optimizer, on Hayate's WASM kernels. */
 export type EngineChoice = 'wasm' | 'xla' | 'stock';
 
-export type PlannerChoices = Pick<
-  BuildRequest,
-  'budgetBytes' | 'forwardSegments' | 'recomputation' | 'lossChunks' | 'microBatchSize'
->;
+export type PlannerChoices = Pick<BuildRequest, 'budgetBytes' | 'fixed' | 'microBatchSize'>;
 
 export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings, PlannerChoices {
   engine: EngineChoice;

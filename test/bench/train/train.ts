@@ -115,9 +115,11 @@ function plannerOptions(values: Values): PlannerChoices {
   const budget = values['memory-budget'];
   return {
     budgetBytes: budget === undefined ? undefined : bytesOption('memory-budget', budget),
-    forwardSegments: integer('forward-segments'),
-    recomputation: integer('recomputation', 0, maxRecomputationLevel),
-    lossChunks: integer('loss-chunks'),
+    fixed: {
+      forwardSegments: integer('forward-segments'),
+      recomputation: integer('recomputation', 0, maxRecomputationLevel),
+      lossChunks: integer('loss-chunks'),
+    },
     microBatchSize: integer('micro-batch-size'),
   };
 }

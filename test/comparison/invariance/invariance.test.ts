@@ -102,9 +102,9 @@ const shardedOptimizers: Record<string, OptimizerOptions> = {
 
 /** The sharding, and its ranks. */
 const shardings = {
-  Optimizer: { worldSize: 3, step: { sharding: 'Optimizer', forwardSegments: 2 } },
-  Hybrid: { worldSize: 4, ranksPerPod: 2, step: { sharding: 'Hybrid', forwardSegments: 2 } },
-  Full: { worldSize: 3, step: { sharding: 'Full', forwardSegments: 3, regathered: 1 } },
+  Optimizer: { worldSize: 3, step: { sharding: 'Optimizer', fixed: { forwardSegments: 2 } } },
+  Hybrid: { worldSize: 4, ranksPerPod: 2, step: { sharding: 'Hybrid', fixed: { forwardSegments: 2 } } },
+  Full: { worldSize: 3, step: { sharding: 'Full', fixed: { forwardSegments: 3, regathered: 1 } } },
 } as const satisfies Record<string, Partial<Job>>;
 
 async function checkRandomShardings(numRuns: number): Promise<void> {
@@ -129,7 +129,7 @@ async function checkRandomShardings(numRuns: number): Promise<void> {
           ranksPerPod: worldSize % 2 === 0 ? 2 : 1,
           reducer,
           engine: 'xla',
-          step: { sharding, ...choice },
+          step: { sharding, fixed: choice },
         });
         for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(split[key], whole[key]);
         assert.deepEqual(split.warnings, []);
@@ -176,7 +176,11 @@ function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'):
 
   it('combines with padding, micro-batches, recomputation, tied and frozen weights, validation and completions', async () => {
     const job: Job = { program: 'languageModel', samples: kind === 'Full' ? 11 : 12, updates: 2 };
-    const saving = { ...step, microBatchSize: worldSize === 3 ? 3 : 1, recomputation: 7, lossChunks: 2 };
+    const saving = {
+      ...step,
+      microBatchSize: worldSize === 3 ? 3 : 1,
+      fixed: { ...step.fixed, recomputation: 7, lossChunks: 2 },
+    };
     const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
     for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
     assert.equal(whole.completions.length, 1);
@@ -186,7 +190,7 @@ function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'):
   it('combines with rows in chunks, groups of heads and replays @slow', async () => {
     const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
     const lastResorts = { rowChunks: 3, headGroups: 2, replay: 1, forwardSegments: 8 };
-    const saving = { ...step, ...lastResorts, regathered: 1, microBatchSize: 2, recomputation: 7 };
+    const saving = { ...step, microBatchSize: 2, fixed: { ...lastResorts, regathered: 1, recomputation: 7 } };
     const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
     for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
     assert.deepEqual([sharded.completions, sharded.warnings], [whole.completions, []]);
@@ -256,7 +260,7 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
     for (const head of ['trained rows of a tied head', 'LoRA on a tied lm_head'] as const) {
       it(`chunks the loss of two ranks, with ${head}`, async () => {
         const job: Job = { program: { head }, samples: 6, updates: 3 };
-        const step = { ...shardings.Full.step, lossChunks: 4 };
+        const step = { ...shardings.Full.step, fixed: { ...shardings.Full.step.fixed, lossChunks: 4 } };
         const sharded = await train({ ...job, worldSize: 2, engine: 'xla', step });
         const whole = await train(job);
         assert.ok(sharded.shardedWeights.includes('model.embed_tokens/embeddings'));
@@ -274,7 +278,7 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
 
     it('gathers NF4 weights bit for bit, next to adapters in bfloat16 @slow', async () => {
       const job: Job = { program: 'quantizedModel', samples: 12, updates: 2, worldSize: 3, precision: 'bfloat16' };
-      const sharded = await train({ ...job, engine: 'xla', step: { sharding: 'Full', regathered: 1 } });
+      const sharded = await train({ ...job, engine: 'xla', step: { sharding: 'Full', fixed: { regathered: 1 } } });
       const whole = await train({ ...job, engine: 'xla', step: { sharding: 'None' } });
       assert.equal(sharded.shardedWeights.filter((name) => name.endsWith('kernel')).length, 5);
       for (const key of ['losses', 'weights'] as const) assertClose(sharded[key], whole[key], 1e-3);
@@ -284,12 +288,12 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
     const fp8Jobs: Record<string, Partial<Job>> = {
       'one rank': {},
       'one rank with two copies and recomputation': {
-        step: { transposedCopies: 1, forwardSegments: 2, recomputation: 7 },
+        step: { fixed: { transposedCopies: 1, forwardSegments: 2, recomputation: 7 } },
       },
       'three sharded ranks': shardings.Full,
       'three ranks with two copies of some layers': {
         worldSize: 3,
-        step: { sharding: 'Optimizer', forwardSegments: 3, transposedCopies: 0.5 },
+        step: { sharding: 'Optimizer', fixed: { forwardSegments: 3, transposedCopies: 0.5 } },
       },
     };
     for (const [title, ranks] of Object.entries(fp8Jobs))

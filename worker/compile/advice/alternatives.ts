@@ -9,10 +9,10 @@ import { maxAdvisedRanks, smallestWorldSize } from '../budget/fewest-ranks.ts';
 import { usesLastResorts } from '../budget/last-resorts.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from '../budget/peak.ts';
 import { describeRefusal, type Remedy } from '../budget/report.ts';
-import { maxForwardSegments } from '../budget/search-space.ts';
-import type { Strategy } from '../budget/strategy.ts';
+import { leanestWith } from '../budget/techniques.ts';
 import { workingShards } from '../planned-sharding.ts';
 import type { Planner } from '../planner.ts';
+import type { Strategy } from '../strategy.ts';
 import { timeOfUpdate } from '../update-operations.ts';
 import { fitsUnpacked, longestSequence, sequenceLengthOf, withParameters } from './longest-sequence.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
@@ -30,17 +30,13 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
   const chosen = await search.choose(budgetBytes);
   const smallest = (await search.smallest(usesLastResorts(chosen.strategy))).strategy;
-  // Split the forward pass into as many segments as possible. If the model has repeated layers, keep the current number
-  // of segments, because the segments are already short.
-  const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     // Ask the other planner, because `communication.quantization` takes effect only with a second pod.
     const maxSharding = other.request.quantizedBits === undefined ? 'Full' : 'Hybrid';
     const kind = sharding === 'Auto' ? maxSharding : sharding;
-    const leanest = { sharding: kind, regathered: 1, transposedCopies: 0, forwardSegments };
-    const sharded = smallest.sharding === kind ? smallest : { ...smallest, ...leanest };
-    const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
+    const leanest = leanestWith(worldSize === 1 ? 'None' : kind, smallest, traces.training.graph);
+    const estimate = await other.estimator.estimate(leanest);
     // With more ranks, NCCL takes more memory and the budget shrinks. `smallestWorldSize` compares every peak with the
     // original budget, so add the lost bytes to the peak instead.
     const lostBytes = budgetBytes - other.machine.deviceBytes;
@@ -221,6 +217,6 @@ async function microBatchAdvice({ request, traces, builder }: Planner, strategy:
   const advice = `set training.microBatchSize below ${builder.microBatchSizeOf(strategy)}`;
   const { splitObstacle } = traces.training;
   if (splitObstacle !== undefined) return `${advice} (this changes the result, because ${splitObstacle})`;
-  const ofOneSample = await builder.traceOf({ ...strategy, microBatches: request.batchSize });
+  const ofOneSample = await builder.traceOf(builder.withMicroBatchSize(strategy, 1));
   return ofOneSample === undefined ? `${advice} (this changes the result if the model mixes samples)` : advice;
 }

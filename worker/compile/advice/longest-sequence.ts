@@ -1,5 +1,6 @@
 import { type Candidate, canRun } from '../budget/estimate.ts';
 import { withAllocatorMargin } from '../budget/peak.ts';
+import { clampedTo } from '../budget/techniques.ts';
 import { queryBlockCountOf } from '../chunks/split-attention.ts';
 import { Planner } from '../planner.ts';
 import { stepWork } from '../step-work.ts';
@@ -39,7 +40,7 @@ export async function fitsUnpacked(planner: Planner, smallest: Candidate, budget
   // A program may refuse the parameter, or ignore it.
   const unpacked = await withParameters(planner, { packing: false }).catch(() => undefined);
   if (unpacked === undefined || hasPackedRows(unpacked)) return false;
-  const alike = await unpacked.search.estimate({ ...smallest.strategy, queryBlocks: 1 });
+  const alike = await estimateAlike(unpacked, smallest);
   if (alike === undefined || alike.deviceBytes > maxUnpackedExcess * budgetBytes) return false;
   return canRun(await unpacked.search.choose(budgetBytes), { ...unpacked.machine, deviceBytes: budgetBytes });
 }
@@ -81,18 +82,16 @@ export async function longestSequence(
 /** Where temporaries of the weights take most of the memory, the length matters less than in proportion. */
 const minExponent = 0.25;
 
-/** Estimates the same strategy at another length, which is much faster than a search. */
-async function estimateAt(planner: Planner, length: number, { strategy }: Candidate) {
+async function estimateAt(planner: Planner, length: number, smallest: Candidate) {
   // A program may refuse any length. The job's refusal is then still the error to show.
   const shorter = await withParameters(planner, { sequenceLength: length }).catch(() => undefined);
   if (shorter === undefined || sequenceLengthOf(shorter) === sequenceLengthOf(planner)) return undefined;
-  const space = shorter.search.spaces.find(({ sharding }) => sharding.includes(strategy.sharding))!;
-  const capped = (name: 'lossChunks' | 'rowChunks') => Math.min(strategy[name], space[name].at(-1)!);
-  return await shorter.search.estimate({
-    ...strategy,
-    lossChunks: capped('lossChunks'),
-    rowChunks: capped('rowChunks'),
-  });
+  return await estimateAlike(shorter, smallest);
+}
+
+/** Estimates the strategy of a similar job, which is much faster than a search. */
+function estimateAlike({ search }: Planner, { strategy }: Candidate): Promise<Candidate | undefined> {
+  return search.estimate(clampedTo(search.spaceOf(strategy), strategy));
 }
 
 /** Keeps six significant bits, and a multiple of 8, so that the advice is a length that suits tensor cores. */

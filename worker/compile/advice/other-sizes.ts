@@ -3,8 +3,9 @@ import { fillsEveryRank, paddingOfStep } from '@hayate/crds/world-size.ts';
 import type { Doublings } from '../../communication/schedule/advice.ts';
 import { canRun } from '../budget/estimate.ts';
 import { usesLastResorts } from '../budget/last-resorts.ts';
-import type { Strategy } from '../budget/strategy.ts';
+import { clampedTo } from '../budget/techniques.ts';
 import type { Planner } from '../planner.ts';
+import type { Strategy } from '../strategy.ts';
 
 /*
  * Decides whether a job could run with another number of pods or another batch size. Advice must not predict the speed
@@ -27,9 +28,10 @@ export async function checkedDoublings(planner: Planner, chosen: Strategy): Prom
   // With more nodes, each rank has fewer samples and smaller shards, so its memory needs no check.
   const withMoreNodes = await plannerAtSize(planner, { pods: 2 * pods, globalBatchSize });
   const withLargerBatch = await plannerAtSize(planner, { pods, globalBatchSize: 2 * globalBatchSize });
+  const microBatchSize = planner.builder.microBatchSizeOf(chosen);
   return {
     nodes: withMoreNodes !== undefined,
-    batch: withLargerBatch !== undefined && (await fitsLargerBatch(withLargerBatch, chosen)),
+    batch: withLargerBatch !== undefined && (await fitsLargerBatch(withLargerBatch, chosen, microBatchSize)),
   };
 }
 
@@ -58,12 +60,15 @@ function isValidSize({ request, machine }: Planner, pods: number, globalBatchSiz
   return pods <= maxReplicas && fillsEveryRank(globalBatchSize, pods * machine.ranksPerPod, request.microBatchSize);
 }
 
-async function fitsLargerBatch({ search, machine }: Planner, chosen: Strategy): Promise<boolean> {
+async function fitsLargerBatch(
+  { search, builder, machine }: Planner,
+  chosen: Strategy,
+  microBatchSize: number,
+): Promise<boolean> {
   if (machine.deviceBytes === Infinity) return true;
   // The same plan with twice the micro-batches usually fits, and one estimate is much faster than a search.
-  const microBatches = 2 * chosen.microBatches;
-  const isAllowed = search.spaces[0]!.microBatches.includes(microBatches);
-  const samePlan = isAllowed ? await search.estimate({ ...chosen, microBatches }) : undefined;
+  const alike = builder.withMicroBatchSize(chosen, microBatchSize);
+  const samePlan = await search.estimate(clampedTo(search.spaceOf(alike), alike));
   if (samePlan !== undefined && canRun(samePlan, machine)) return true;
   return canRun(await search.choose(machine.deviceBytes, usesLastResorts(chosen)), machine);
 }

@@ -37,7 +37,7 @@ describe('the comparison with and without memory recycling', function () {
 
   it('says why recycling saves nothing if XLA compiles one segment', async () => {
     const isOneSegment = async (forwardSegments: number) =>
-      (await plan({ sharding: 'None', forwardSegments }, xla)).recyclingComparison?.isOneSegment;
+      (await plan({ sharding: 'None', fixed: { forwardSegments } }, xla)).recyclingComparison?.isOneSegment;
     assert.deepEqual([await isOneSegment(1), await isOneSegment(4)], [true, undefined]);
   });
 

@@ -1,7 +1,7 @@
 import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
-import { fastestStrategy } from '../budget/search.ts';
-import type { Strategy } from '../budget/strategy.ts';
+import { fastestStrategy, withOnly } from '../budget/techniques.ts';
 import type { Planner } from '../planner.ts';
+import type { Strategy } from '../strategy.ts';
 
 /** Two peaks count as the same unless their ratio exceeds this value. */
 const minSaving = 1.01;
@@ -14,14 +14,13 @@ const minSaving = 1.01;
  *   rank would keep all the weights that it gathers, so the comparison would show the saving of sharding.
  */
 export async function compareRecycling(planner: Planner, chosen: Strategy): Promise<RecyclingComparison | undefined> {
-  const { sharding, microBatches } = chosen;
+  const { sharding } = chosen;
   if (planner.request.onlyEvaluates || sharding === 'Hybrid' || sharding === 'Full') return undefined;
-  const { search, estimator } = planner;
-  const space = search.spaces.find((each) => each.sharding.includes(sharding))!;
-  const baseline = { ...fastestStrategy(space), microBatches };
+  const { search, estimator, builder } = planner;
+  const baseline = withOnly('changesTrace', chosen, fastestStrategy(search.spaceOf(chosen)));
   const withRecyclingBytes = await estimator.peakBytes(baseline, true);
   const withoutRecyclingBytes = await estimator.peakBytes(baseline, false);
-  const isOneSegment = planner.target.compiler !== undefined && baseline.forwardSegments === 1;
+  const isOneSegment = builder.isOneSegment(baseline);
   const savesNothing = withoutRecyclingBytes <= minSaving * withRecyclingBytes;
   return { withRecyclingBytes, withoutRecyclingBytes, ...(isOneSegment && savesNothing && { isOneSegment }) };
 }

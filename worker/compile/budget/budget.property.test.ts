@@ -134,9 +134,12 @@ describe('memory budget', function () {
     const property = fc.asyncProperty(
       fc.array(block, { minLength: 2, maxLength: 4 }),
       choices,
-      async (blocks, choice) => {
+      async (blocks, { singleRank, ...fixed }) => {
         const program = convolutional(blocks);
-        assert.deepEqual(bits((await train(wasm, program, choice)).state), bits((await train(wasm, program)).state));
+        assert.deepEqual(
+          bits((await train(wasm, program, { singleRank, fixed })).state),
+          bits((await train(wasm, program)).state),
+        );
       },
     );
     await fc.assert(property, { numRuns: 12 });
@@ -245,9 +248,9 @@ describe('memory budget', function () {
       const program = languageModel(head);
       const expected = await train(wasm, program);
       for (const changes of [
-        { lossChunks: 5 },
+        { fixed: { lossChunks: 5 } },
         { microBatchSize: 2 },
-        { microBatchSize: 3, lossChunks: 2, singleRank: false },
+        { microBatchSize: 3, fixed: { lossChunks: 2 }, singleRank: false },
       ]) {
         const actual = await train(wasm, program, changes);
         assertClose(actual, expected);
@@ -272,17 +275,17 @@ describe('memory budget', function () {
     const program = { ...languageModel('dense'), model };
     const whole = await train(wasm, program);
     assert.ok(partition(whole.training.captured, 4).middle >= 2);
-    assertClose(await train(wasm, program, { lossChunks: 3 }), whole);
+    assertClose(await train(wasm, program, { fixed: { lossChunks: 3 } }), whole);
   });
 
   it('gives the same results with all techniques on XLA @native @slow', async () => {
-    const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
+    const recomputing = { fixed: { recomputation: maxRecomputationLevel, forwardSegments: 3 } };
     const { validation: _, ...tied } = languageModel('tied');
     const cases: [TrainingProgram, Partial<BuildRequest>][] = [
       [deep, recomputing],
       [languageModel('tied'), { microBatchSize: 3 }],
-      [languageModel('dense'), { lossChunks: 2, microBatchSize: 4 }],
-      [tied, { ...recomputing, lossChunks: 3, microBatchSize: 2, singleRank: false }],
+      [languageModel('dense'), { fixed: { lossChunks: 2 }, microBatchSize: 4 }],
+      [tied, { fixed: { ...recomputing.fixed, lossChunks: 3 }, microBatchSize: 2, singleRank: false }],
     ];
     const engine = await openTestEngine('xla');
     try {
@@ -306,7 +309,10 @@ describe('memory budget', function () {
     const program = { ...languageModel('dense'), model, optimizer: () => ({ ...sgd(), clip: { globalNorm: 0.1 } }) };
     const engine = await openTestEngine('xla');
     try {
-      const actual = await train(engine, program, { singleRank: false, forwardSegments: 8, recomputation: 3 });
+      const actual = await train(engine, program, {
+        singleRank: false,
+        fixed: { forwardSegments: 8, recomputation: 3 },
+      });
       assert.ok(actual.training.captured.repeats);
       assertClose(actual, await train(wasm, program), 1e-3);
     } finally {
@@ -317,7 +323,7 @@ describe('memory budget', function () {
   it('holds frozen matrices only in bfloat16, in training and validation @native', async () => {
     const engine = await openTestEngine('xla', { precision: 'bfloat16' });
     try {
-      const actual = await train(engine, languageModel('frozen'), { lossChunks: 2 });
+      const actual = await train(engine, languageModel('frozen'), { fixed: { lossChunks: 2 } });
       const { constants, values } = actual.training.graph;
       assert.deepEqual(
         constants.flatMap(({ weight, value }) => (weight === undefined ? [] : values[value]?.bytes)),

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { gpuModelOf } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
+import { plainStrategy, type Strategy } from '../strategy.ts';
 import { type Candidate, canRun, isBetter, unmetConstraints } from './estimate.ts';
-import type { Strategy } from './strategy.ts';
 
 const machine = machineOf(
   { budgetBytes: 100, pod: { memoryBytes: 100, hasSharedStorage: false } },
@@ -12,19 +12,7 @@ const machine = machineOf(
 
 function candidate(changes: Partial<Candidate> = {}, sharding: Strategy['sharding'] = 'None'): Candidate {
   return {
-    strategy: {
-      sharding,
-      recomputation: 0,
-      forwardSegments: 1,
-      lossChunks: 1,
-      rowChunks: 1,
-      headGroups: 1,
-      queryBlocks: 1,
-      replay: 0,
-      microBatches: 1,
-      regathered: 0,
-      transposedCopies: 0,
-    },
+    strategy: { ...plainStrategy, sharding },
     deviceBytes: 100,
     residentBytes: 0,
     hostBytes: 100,

@@ -1,5 +1,5 @@
 import type { Machine } from '../machine.ts';
-import type { Strategy } from './strategy.ts';
+import type { Strategy } from '../strategy.ts';
 
 /*
  * A strategy is a choice of sharding, recomputation and micro-batching. compile/estimator.ts estimates its time and
@@ -23,7 +23,7 @@ export interface Estimate extends UpdateTime {
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
-  /** Whether the device multiplies weights in FP8, so that `Strategy.transposedCopies` matters. */
+  /** Whether the device multiplies weights in FP8, so that a second copy of them can save time. */
   multipliesFp8?: boolean;
 }
 
@@ -97,28 +97,4 @@ function isSharded({ strategy }: Candidate): boolean {
 
 function differ(a: number, b: number, factor: number): boolean {
   return Math.max(a, b) > factor * Math.min(a, b);
-}
-
-function describeCopies(share: number): string {
-  if (share === 0) return 'one FP8 copy';
-  return share === 1 ? 'two FP8 copies' : `two FP8 copies in ${Math.round(100 * share)} % of the layers`;
-}
-
-export function describeCandidate({ strategy, recomputedFraction, multipliesFp8 }: Candidate): string {
-  const { forwardSegments, lossChunks, microBatches, sharding, regathered, transposedCopies } = strategy;
-  const { rowChunks, headGroups, queryBlocks, replay } = strategy;
-  const percent = Math.ceil(100 * recomputedFraction);
-  return [
-    ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
-    ...(regathered > 0 ? [`gather ${100 * regathered} % of the weights again`] : []),
-    ...(multipliesFp8 ? [describeCopies(transposedCopies)] : []),
-    percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
-    ...(replay > 0 ? ['recomputation across segments'] : []),
-    ...(rowChunks > 1 ? [`rows in ${rowChunks} chunks`] : []),
-    ...(headGroups > 1 ? [`attention in ${headGroups} groups of heads`] : []),
-    ...(queryBlocks > 1 ? [`mask of packed rows in ${queryBlocks} blocks`] : []),
-    ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
-    ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
-    ...(forwardSegments > 1 ? [`about ${forwardSegments} forward segments`] : []),
-  ].join(', ');
 }

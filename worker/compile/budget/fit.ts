@@ -1,6 +1,6 @@
+import type { Strategy } from '../strategy.ts';
 import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
-import type { Strategy } from './strategy.ts';
 
 /** The maximum number of plans to compile, since each can take minutes. The last attempt minimizes memory use. */
 const maxAttempts = 4;

@@ -1,75 +1,98 @@
-import { lastResortLevel, maxRecomputationLevel } from '../recomputation/select.ts';
+import { plainStrategy, type Strategy } from '../strategy.ts';
 import type { Candidate } from './estimate.ts';
-import { type Dimension, fastestStrategy, minSaving, type SearchSpace, type StrategySearch } from './search.ts';
-import type { Strategy } from './strategy.ts';
+import { minSaving, type StrategySearch } from './search.ts';
+import {
+  type Dimension,
+  dimensions,
+  fastestStrategy,
+  type LastResort,
+  type SearchSpace,
+  techniques,
+} from './techniques.ts';
 
 /*
- * What a job does if no other strategy fits: rows in chunks, attention in groups of heads, and recomputation across
- * segments. These make a long sequence fit, which micro-batches and sharding cannot. The peak is then the largest of
- * several similar ones, such as the MLP's and the attention's, so changing one field at a time would often save
- * nothing.
+ * What a job does if no other strategy fits, such as rows in chunks and attention in groups of heads. These make a long
+ * sequence fit, which micro-batches and sharding cannot. The peak is then the largest of several similar ones, such as
+ * the MLP's and the attention's, so changing one field at a time would often save nothing.
  */
 
-const chunkDimensions = ['rowChunks', 'headGroups'] as const;
+function lastResortsOf<Kind extends LastResort['kind']>(kind: Kind) {
+  return dimensions.flatMap((name) => {
+    const { lastResort } = techniques[name];
+    return lastResort?.kind === kind ? [{ name, ...(lastResort as Extract<LastResort, { kind: Kind }>) }] : [];
+  });
+}
+
+const chunkDimensions = lastResortsOf('together').map(({ name }) => name);
 /** The search stops making chunks smaller once this many changes in a row have saved nothing. */
 const maxFailures = 2;
 
 /**
  * Continues a search that has found nothing within the budget. Returns a candidate that fits, or else the one with the
- * lowest peak. Blocks of queries cost the most time, so they come last.
+ * lowest peak.
  */
 export async function withLastResorts(
   search: StrategySearch,
   space: SearchSpace,
   budgetBytes: number,
 ): Promise<Candidate> {
+  let starts = [fastestStrategy(space)];
+  for (const { name } of lastResortsOf('restarted'))
+    starts = space[name].flatMap((value) => starts.map((start) => ({ ...start, [name]: value })));
   let smallest: Candidate | undefined;
-  for (const queryBlocks of space.queryBlocks) {
-    const candidate = await withChunksAndReplays(
-      search,
-      space,
-      { ...fastestStrategy(space), queryBlocks },
-      budgetBytes,
-    );
+  for (const start of starts) {
+    const candidate = await searchFrom(search, space, start, budgetBytes);
     if (candidate.deviceBytes <= budgetBytes) return candidate;
     if (smallest === undefined || savesMemory(candidate, smallest)) smallest = candidate;
   }
   return smallest!;
 }
 
-/** Chunks cost almost no time, so the search takes all that help before it replays a segment. */
-async function withChunksAndReplays(
+/** Chunks cost almost no time, so the search takes all that help before it recomputes more. */
+async function searchFrom(
   search: StrategySearch,
   space: SearchSpace,
   start: Strategy,
   budgetBytes: number,
 ): Promise<Candidate> {
-  let chunked = await withFinestChunks(search, space, start);
-  const mayRecomputeAll = space.recomputation.length > maxRecomputationLevel;
-  if (chunked.deviceBytes > budgetBytes && mayRecomputeAll) {
-    const recomputed = (await search.estimate({ ...chunked.strategy, recomputation: lastResortLevel }))!;
-    if (savesMemory(recomputed, chunked)) chunked = await withFinestChunks(search, space, recomputed.strategy);
+  let best = await withFinestChunks(search, space, start);
+  for (const { name, value } of lastResortsOf('extreme')) {
+    if (best.deviceBytes <= budgetBytes || space[name].length === 1) continue;
+    const extreme = (await search.estimate({ ...best.strategy, [name]: value }))!;
+    if (savesMemory(extreme, best)) best = await withFinestChunks(search, space, extreme.strategy);
   }
-  if (chunked.deviceBytes <= budgetBytes) return await search.relax(chunked, budgetBytes);
+  if (best.deviceBytes <= budgetBytes) return await search.relax(best, budgetBytes);
+  for (const technique of lastResortsOf('bisected')) {
+    if (best.deviceBytes > budgetBytes && space[technique.name].length > 1)
+      best = await withBisected(search, space, technique, best, budgetBytes);
+  }
+  return best;
+}
 
-  // Long segments keep fewer inputs. Replays do that too, and then short segments need less memory.
-  const fewest = space.forwardSegments[0]!;
-  const counts = space.replay.length === 1 ? [] : space.forwardSegments.filter((count) => count >= fewest);
-  let smallest = chunked;
-  for (const forwardSegments of counts) {
-    const { strategy } = await withFinestChunks(search, space, { ...chunked.strategy, forwardSegments }, [
-      'lossChunks',
-    ]);
-    const replayed = (await search.estimate({ ...strategy, replay: space.replay.at(-1)! }))!;
-    if (replayed.deviceBytes <= budgetBytes) return await withFewestReplays(search, space, replayed, budgetBytes);
-    if (savesMemory(replayed, smallest)) smallest = replayed;
-    else if (forwardSegments > chunked.strategy.forwardSegments) break;
+async function withBisected(
+  search: StrategySearch,
+  space: SearchSpace,
+  { name, across, adapts }: { name: Dimension } & Extract<LastResort, { kind: 'bisected' }>,
+  start: Candidate,
+  budgetBytes: number,
+): Promise<Candidate> {
+  let smallest = start;
+  for (const value of space[across].filter((each) => each >= space[across][0]!)) {
+    const { strategy } = await withFinestChunks(search, space, { ...start.strategy, [across]: value }, adapts);
+    const leanest = (await search.estimate({ ...strategy, [name]: space[name].at(-1)! }))!;
+    if (leanest.deviceBytes <= budgetBytes) return await withFirstThatFits(search, space, name, leanest, budgetBytes);
+    if (savesMemory(leanest, smallest)) smallest = leanest;
+    else if (value > start.strategy[across]) break;
   }
   return smallest;
 }
 
-export function usesLastResorts({ rowChunks, headGroups, queryBlocks, replay, recomputation }: Strategy): boolean {
-  return Math.max(rowChunks, headGroups, queryBlocks) > 1 || replay > 0 || recomputation > maxRecomputationLevel;
+export function usesLastResorts(strategy: Strategy): boolean {
+  return dimensions.some((name) => {
+    const { lastResort } = techniques[name];
+    if (lastResort?.kind === 'extreme') return strategy[name] > lastResort.value - 1;
+    return lastResort !== undefined && strategy[name] !== plainStrategy[name];
+  });
 }
 
 function savesMemory(candidate: Candidate, before: Candidate): boolean {
@@ -77,45 +100,47 @@ function savesMemory(candidate: Candidate, before: Candidate): boolean {
 }
 
 /**
- * Makes the chunks of rows and the groups of heads smaller together, for as long as that saves memory.
- * @param dimensions the other fields that may change after each step. By default, all of them may.
+ * Makes all chunks smaller together, for as long as that saves memory.
+ * @param adapts the other fields that may change after each step. By default, all of them may.
  */
 async function withFinestChunks(
   search: StrategySearch,
   space: SearchSpace,
   start: Strategy,
-  dimensions?: readonly Dimension[],
+  adapts?: readonly Dimension[],
 ): Promise<Candidate> {
-  const descendFrom = async (strategy: Strategy) => (await search.descend(0, strategy, dimensions)).at(-1)!;
+  const descendFrom = async (strategy: Strategy) => (await search.descend(0, strategy, adapts)).at(-1)!;
   let best = await descendFrom(start);
   let { strategy } = best;
   for (let failures = 0; failures < maxFailures; ) {
-    const [rowChunks, headGroups] = chunkDimensions.map(
-      (name) => space[name].find((value) => value > strategy[name]) ?? strategy[name],
-    ) as [number, number];
-    if (rowChunks === strategy.rowChunks && headGroups === strategy.headGroups) break;
-    const finer = await descendFrom({ ...strategy, rowChunks, headGroups });
+    const changes = chunkDimensions.flatMap((name) => {
+      const next = space[name].find((value) => value > strategy[name]);
+      return next === undefined ? [] : [[name, next] as const];
+    });
+    if (changes.length === 0) break;
+    const finer = await descendFrom({ ...strategy, ...Object.fromEntries(changes) });
     failures = savesMemory(finer, best) ? 0 : failures + 1;
     if (failures === 0) best = finer;
     strategy = finer.strategy;
   }
-  // One of the two may have stopped helping long before the other.
+  // One kind of chunks may have stopped helping long before the others.
   return await search.relax(best, best.deviceBytes, chunkDimensions);
 }
 
-/** Bisects the levels of replay. `leanest` has the highest level, and fits. */
-async function withFewestReplays(
+/** Bisects the values of a field. `leanest` has the last value, and fits. */
+async function withFirstThatFits(
   search: StrategySearch,
-  { replay: levels }: SearchSpace,
+  space: SearchSpace,
+  name: Dimension,
   leanest: Candidate,
   budgetBytes: number,
 ): Promise<Candidate> {
   let best = leanest;
   let tooLow = -1;
-  let enough = levels.length - 1;
+  let enough = space[name].length - 1;
   while (enough - tooLow > 1) {
     const middle = Math.floor((tooLow + enough) / 2);
-    const candidate = (await search.estimate({ ...leanest.strategy, replay: levels[middle]! }))!;
+    const candidate = (await search.estimate({ ...leanest.strategy, [name]: space[name][middle]! }))!;
     if (candidate.deviceBytes > budgetBytes) tooLow = middle;
     else [best, enough] = [candidate, middle];
   }

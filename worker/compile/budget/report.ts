@@ -1,5 +1,6 @@
 import { formatBytes } from '../../format.ts';
-import { type Candidate, describeCandidate, updateSeconds } from './estimate.ts';
+import { type Candidate, updateSeconds } from './estimate.ts';
+import { describeCandidate } from './techniques.ts';
 
 export interface Decision {
   budgetBytes: number;

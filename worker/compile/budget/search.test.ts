@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
+import type { Strategy } from '../strategy.ts';
 import { maxAdvisedRanks, smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { usesLastResorts } from './last-resorts.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
-import type { Strategy } from './strategy.ts';
 
 const space = {
   recomputation: [0, 1, 2, 3],

@@ -1,8 +1,9 @@
 import type { Machine } from '../machine.ts';
+import type { Strategy } from '../strategy.ts';
 import { type Candidate, canRun, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
 import { usesLastResorts, withLastResorts } from './last-resorts.ts';
-import { type EstimateStrategy, fastestStrategy, type SearchSpace, StrategySearch } from './search.ts';
-import type { Strategy } from './strategy.ts';
+import { type EstimateStrategy, StrategySearch } from './search.ts';
+import { fastestStrategy, type SearchSpace } from './techniques.ts';
 
 /** One value of `memory.sharding` that the planner may choose. */
 export interface ShardingOption {
@@ -136,7 +137,16 @@ export class ShardingSearch {
   }
 
   estimate(strategy: Strategy): Promise<Candidate | undefined> {
-    return this.#options.find(({ space }) => space.sharding.includes(strategy.sharding))!.search.estimate(strategy);
+    return this.#optionOf(strategy).search.estimate(strategy);
+  }
+
+  /** The search space to which a strategy belongs. */
+  spaceOf(strategy: Strategy): SearchSpace {
+    return this.#optionOf(strategy).space;
+  }
+
+  #optionOf(strategy: Strategy): SearchedOption {
+    return this.#options.find(({ space }) => space.sharding.includes(strategy.sharding))!;
   }
 }
 

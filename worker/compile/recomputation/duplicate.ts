@@ -10,7 +10,7 @@ import { selectRecomputed } from './select.ts';
  * any variable.
  * @param level see {@link selectRecomputed}
  */
-export function withRecomputation(graph: Graph, level: number, forwardSegments: number | undefined): Graph {
+export function withRecomputation(graph: Graph, level: number, forwardSegments: number): Graph {
   if (level === 0) return graph;
   const views = graph.nodes.filter((node) => node.role === 'forward' && isView(graph, node));
   const selection = { graph, partition: partition(graph, forwardSegments), costs: eagerCosts(graph) };

@@ -41,7 +41,7 @@ export interface WeightGathers {
   groups: readonly WeightGroup[];
   values: Graph['values'];
   /** The number of forward segments that the training step asked for. Validation uses the same number. */
-  forwardSegments: number | undefined;
+  forwardSegments: number;
 }
 
 /** The stages of an all-gather. Each stage awaits the previous stage's collective, and starts the next collective. */

@@ -22,6 +22,7 @@ import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
 import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
 import { skipPadding } from '../rewrites/skip-padding.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
+import type { Strategy } from '../strategy.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { comparedValues, recomputedNodes } from './recompute.ts';
 import { planReplays } from './replays.ts';
@@ -37,23 +38,10 @@ export interface OutlineOptions {
   /** Whether grouped matmuls run as Triton kernels. */
   expertKernels?: boolean | undefined;
   recycling: boolean;
-  /** The approximate number of segments in the forward pass. See {@link partition}. */
-  forwardSegments?: number | undefined;
-  /** The level of activation checkpointing. See {@link selectRecomputed}. */
-  recomputation?: number | undefined;
-  /** See {@link chunkRows}. */
-  rowChunks?: number | undefined;
-  /** For these two, see {@link splitAttention}. */
-  headGroups?: number | undefined;
-  queryBlocks?: number | undefined;
-  /** The level of recomputation across segments. See {@link planReplays}. */
-  replay?: number | undefined;
+  strategy: Strategy;
   shardedWeights?: ReadonlySet<string> | undefined;
-  /**
-   * Set if the backward pass reads transposed copies of the FP8 weights. This fraction of the segments keeps its copies
-   * in memory, and the others make them in every pass.
-   */
-  transposedCopies?: number | undefined;
+  /** Whether the device multiplies in FP8. The backward pass then reads transposed copies of the FP8 weights. */
+  multipliesFp8?: boolean | undefined;
 }
 
 /** One run of a segment in a pass. A replayed forward segment has two. */
@@ -117,11 +105,12 @@ export class Outliner {
   readonly #nodes: Node[] = [];
 
   constructor(captured: Graph, options: OutlineOptions) {
-    const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
-    const ordinary = rewrite(captured, options.transposedCopies !== undefined);
+    const { precision, device = 'cpu', recycling, strategy, shardedWeights } = options;
+    const { forwardSegments, recomputation, transposedCopies } = strategy;
+    const ordinary = rewrite(captured, options.multipliesFp8 === true || transposedCopies > 0);
     const rewritten = options.expertKernels ? once(ordinary, 'experts', () => withExpertKernels(ordinary)) : ordinary;
     // A GPU would have to report the choice of a size to the host, and a chunk of rows does not begin with token 0.
-    const skipsPadding = device === 'cpu' && (options.rowChunks ?? 1) === 1;
+    const skipsPadding = device === 'cpu' && strategy.rowChunks === 1;
     const graph = skipsPadding ? once(rewritten, 'skipPadding', () => skipPadding(rewritten)) : rewritten;
     this.source = graph;
     this.#options = options;
@@ -140,7 +129,7 @@ export class Outliner {
       selectRecomputed({ graph, partition: parts, costs, inlined, pinned: comparedValues(graph) }, recomputation),
     );
     this.#recomputed = inlined.union(selected);
-    this.keptTransposes = keptTransposesOf(graph, parts, options.transposedCopies ?? 0);
+    this.keptTransposes = keptTransposesOf(graph, parts, transposedCopies);
     const kept = new Set(this.keptTransposes.flat());
     // No segment computes a kept copy, so each one that reads it gets it as a parameter.
     this.step = new StepValues(graph, types, this.#recomputed.difference(kept));
@@ -227,7 +216,7 @@ export class Outliner {
   #withReplays(runs: readonly Extract<Action, { kind: 'run' }>[]): Visit[] {
     const nodes = runs.map(({ node }) => this.#nodes[node]!);
     const bytesOf = ({ outputs }: Node) => outputs.reduce((sum, id) => sum + this.step.values[id]!.bytes, 0);
-    const groups = planReplays(nodes.slice(0, this.middle).map(bytesOf), this.#options.replay ?? 0);
+    const groups = planReplays(nodes.slice(0, this.middle).map(bytesOf), this.#options.strategy.replay);
     this.#replayedWork = [...groups.values()].flat().flatMap((segment) => this.#segmentWork[segment]!);
     return runs.flatMap((run, at): Visit[] => {
       const replays = (groups.get(2 * this.middle - at) ?? []).map((segment): Visit => {
@@ -243,7 +232,7 @@ export class Outliner {
   }
 
   #inChunks(computation: Computation): Computation {
-    const { rowChunks = 1, headGroups = 1, queryBlocks = 1 } = this.#options;
+    const { rowChunks, headGroups, queryBlocks } = this.#options.strategy;
     const rows = rowChunks === 1 ? 0 : once(this.source, 'rows', () => rowCountOf(this.source));
     const { device, precision, computeCapability = 0, deterministic = false } = this.#options;
     const gpu = device === 'gpu' ? { precision, computeCapability, deterministic } : undefined;

@@ -11,11 +11,19 @@ import { arbitraryStep } from '../../memory/testing/arbitrary-graph.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
+import { plainStrategy } from '../strategy.ts';
 import { type SegmentOptions, segmentTraining } from './segments.ts';
 
 const sgd = { kind: 'sgd', learningRate: 1 } as const;
 const allReduce = { worldSize: 2, gradientType: 'f32', maxBucketBytes: 128 } as const;
-const defaults: SegmentOptions = { optimizer: sgd, precision: 'float32', recycling: true, allReduce: undefined };
+const inSegments = (forwardSegments: number) => ({ ...plainStrategy, forwardSegments });
+const defaults: SegmentOptions = {
+  strategy: plainStrategy,
+  optimizer: sgd,
+  precision: 'float32',
+  recycling: true,
+  allReduce: undefined,
+};
 
 const arbitrarySegments = fc
   .record({
@@ -23,7 +31,7 @@ const arbitrarySegments = fc
     kernels: fc.array(fc.constantFrom('Conv3D', 'Add', 'Sum', 'Equal'), { minLength: 24, maxLength: 24 }),
     accumulates: fc.boolean(),
     options: fc.record({
-      forwardSegments: fc.integer({ min: 1, max: 8 }),
+      strategy: fc.integer({ min: 1, max: 8 }).map(inSegments),
       recycling: fc.boolean(),
       allReduce: fc.constantFrom(undefined, allReduce, { ...allReduce, gradientType: 'bf16' as const }),
       optimizer: fc.constantFrom(sgd, { ...sgd, clip: { globalNorm: 1 } }),
@@ -110,7 +118,7 @@ describe('segmentTraining', () => {
       outputs: [],
       layerCount: 1,
     };
-    const kinds = segmentTraining(captured, { ...defaults, forwardSegments: 2, allReduce }).actions.map(
+    const kinds = segmentTraining(captured, { ...defaults, strategy: inSegments(2), allReduce }).actions.map(
       ({ kind }) => kind,
     );
     assert.ok(kinds.lastIndexOf('await') < kinds.indexOf('markReady'), kinds.join());
@@ -133,7 +141,7 @@ describe('segmentTraining of a network whose dense layers have most weights', ()
       data: () => [],
     };
     const { graph } = await captureTraining({ program, parameters: {}, batchSize: 8, seed: 1 });
-    const options = { forwardSegments: 8, allReduce: { ...allReduce, maxBucketBytes: 4 * 32 * 256 } };
+    const options = { strategy: inSegments(8), allReduce: { ...allReduce, maxBucketBytes: 4 * 32 * 256 } };
     const { actions, buckets } = segmentTraining(graph, { ...defaults, ...options });
     const sent = actions.flatMap((action) => {
       if (action.kind === 'submit') return buckets[action.bucket]!.elements;
@@ -152,7 +160,7 @@ describe('segmentTraining of a transformer', () => {
     ({ graph: captured } = await captureTraining({ ...request, fusedAttention: true }));
   });
   const segment = (options: Partial<SegmentOptions> = {}) =>
-    segmentTraining(captured, { ...defaults, forwardSegments: 6, ...options });
+    segmentTraining(captured, { ...defaults, strategy: inSegments(6), ...options });
 
   it('gives repeated blocks equal computations', () => {
     const texts = segment().graph.nodes.map((node) =>
@@ -172,7 +180,10 @@ describe('segmentTraining of a transformer', () => {
   });
 
   it('overlaps the all-reduce with both passes, in priority order', () => {
-    const { actions, graph } = segment({ forwardSegments: 3, allReduce: { ...allReduce, maxBucketBytes: 1 << 20 } });
+    const { actions, graph } = segment({
+      strategy: inSegments(3),
+      allReduce: { ...allReduce, maxBucketBytes: 1 << 20 },
+    });
     const labels = actions.flatMap((action) => {
       if (action.kind === 'run') return graph.nodes[action.node]!.role;
       return action.kind === 'await' || action.kind === 'submit' ? `${action.kind} ${action.bucket}` : [];

@@ -73,8 +73,9 @@ export function segmentInference(
   training?: WeightGathers,
 ): SegmentedInference {
   const names = training?.groups.flatMap(({ packing }) => packing.members.map(({ member }) => member.name));
-  const sharded = training && { forwardSegments: training.forwardSegments, shardedWeights: new Set(names) };
-  const outliner = new Outliner(captured, { ...options, ...sharded });
+  const { forwardSegments } = training ?? options.strategy;
+  const strategy = { ...options.strategy, forwardSegments };
+  const outliner = new Outliner(captured, { ...options, strategy, shardedWeights: new Set(names) });
   const { step, middle, source } = outliner;
   const segments = outliner.segments(middle);
   const outputs = source.outputs.map((id) => {
@@ -136,7 +137,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     prologue: sharded || prologue.length > 0 ? prologue : undefined,
     recomputation: outliner.recomputation,
     work: outliner.work,
-    gathers: sharded?.weightGathers(options.forwardSegments),
+    gathers: sharded?.weightGathers(options.strategy.forwardSegments),
   };
 }
 

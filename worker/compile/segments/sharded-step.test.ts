@@ -22,7 +22,14 @@ const combinations = fc.record({
 const settings = combinations.map((each) => (each.sharding === 'Full' ? { ...each, quantizedBits: undefined } : each));
 type Setting = typeof settings extends fc.Arbitrary<infer T> ? T : never;
 
-function plan({ pods, ranksPerPod, accumulation, hasFrozen, ...options }: Setting): Promise<PlannedTraining> {
+function plan({
+  pods,
+  ranksPerPod,
+  accumulation,
+  hasFrozen,
+  regathered,
+  ...options
+}: Setting): Promise<PlannedTraining> {
   const data = () => ({ numSamples: 1, x: new Float32Array(units), y: new Float32Array(units) });
   const layerOf = (at: number) => ({
     inputShape: [units],
@@ -48,6 +55,7 @@ function plan({ pods, ranksPerPod, accumulation, hasFrozen, ...options }: Settin
     microBatchSize: 1,
     seed: 1,
     recycling: true,
+    fixed: { regathered },
     ...options,
   };
   const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' });

@@ -141,7 +141,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   }
 
   /** Undefined if no weight is sharded. */
-  weightGathers(forwardSegments: number | undefined): WeightGathers | undefined {
+  weightGathers(forwardSegments: number): WeightGathers | undefined {
     if (this.#weights.size === 0) return undefined;
     return { groups: this.#forwardGroups, values: this.#outliner.step.values, forwardSegments };
   }

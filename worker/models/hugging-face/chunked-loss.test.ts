@@ -19,7 +19,7 @@ const request = { parameters: {}, batchSize: 3, seed: 0, recycling: true, single
 const sequenceLength = 7;
 
 async function train(engine: Engine, program: TrainingProgram, lossChunks: number) {
-  const training = await buildTraining({ ...request, program, engine, lossChunks });
+  const training = await buildTraining({ ...request, program, engine, fixed: { lossChunks } });
   const result = await trainSingleRank(training, { steps: 3 });
   const losses = postedOf(result, 'step').map(({ loss }) => loss!);
   const metrics = result.measured.flatMap((validation) => Object.values(validation.metrics));
@@ -53,8 +53,8 @@ describe('the chunked loss of a LoRA job', () => {
     const program = programWithHead('a frozen head', { ...tinyLlama, vocab_size: 16_384 }, 128);
     const engine = await openTestEngine('xla');
     try {
-      const whole = peakBytes(await buildTraining({ ...request, program, engine, lossChunks: 1 }));
-      const chunked = peakBytes(await buildTraining({ ...request, program, engine, lossChunks: 8 }));
+      const whole = peakBytes(await buildTraining({ ...request, program, engine, fixed: { lossChunks: 1 } }));
+      const chunked = peakBytes(await buildTraining({ ...request, program, engine, fixed: { lossChunks: 8 } }));
       assert.ok(chunked < 0.3 * whole, `${chunked} of ${whole} bytes`);
     } finally {
       engine.dispose();

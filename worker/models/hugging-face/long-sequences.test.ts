@@ -89,17 +89,17 @@ describe('the techniques for long sequences @native', () => {
   afterEach(() => xla.dispose());
 
   const lora = { rank: 2, dropout: 0.25, targetModules: 'all-linear' } as const;
-  for (const [name, changes] of Object.entries(techniques))
+  for (const [name, fixed] of Object.entries(techniques))
     it(`keep the losses, gradients, dropout masks and validation of LoRA: ${name}`, async () => {
       const program = await llamaWith({ lora });
-      const actual = await train(program, xla, changes);
+      const actual = await train(program, xla, { fixed });
       assert.deepEqual(techniquesOf(actual.training), [name]);
       assertSame(actual, await train(program, wasm));
     });
 
   it('keep the results of FP8 @slow', async () => {
     const program = await llamaWith({ lora: { ...lora, dropout: 0 }, quantization: 'fp8' });
-    const actual = await train(program, xla, { ...allTechniques, transposedCopies: 0.5, lossChunks: 2 });
+    const actual = await train(program, xla, { fixed: { ...allTechniques, transposedCopies: 0.5, lossChunks: 2 } });
     assert.deepEqual(techniquesOf(actual.training), Object.keys(techniques));
     assertSame(actual, await train(program, xla), 1e-4);
   });
@@ -108,7 +108,7 @@ describe('the techniques for long sequences @native', () => {
     const engine = await openTestEngine('xla', { precision: 'bfloat16' });
     try {
       const program = await llamaWith({});
-      assertSame(await train(program, engine, allTechniques), await train(program, engine), 1e-3);
+      assertSame(await train(program, engine, { fixed: allTechniques }), await train(program, engine), 1e-3);
     } finally {
       engine.dispose();
     }
@@ -120,7 +120,7 @@ describe('the techniques for long sequences @native', () => {
     it(`keep the losses and gradients of ${name}${quickCases.has(name) ? '' : ' @long'}`, async () => {
       await Promise.all([addSmolLm3(), addMixtral()]);
       const { program } = await programOf({ ...given, model: fixture(given.model) });
-      const actual = await train(program, xla, allTechniques);
+      const actual = await train(program, xla, { fixed: allTechniques });
       const used = techniquesOf(actual.training);
       assert.ok(used.includes(name.startsWith('resnet') ? 'replays' : 'rows in chunks'), used.join());
       if (quickCases.has(name) && !name.startsWith('resnet')) assert.deepEqual(used, Object.keys(techniques));
@@ -179,7 +179,7 @@ describe('a long sequence on CPUs @native @slow', () => {
     try {
       const trainWith = (changes: Partial<BuildRequest>) =>
         trainRandom(engine, config, { sequenceLength: 512 }, changes);
-      const refusal = await trainWith({ budgetBytes: 1, rowChunks: 1, headGroups: 1, replay: 0 }).then(
+      const refusal = await trainWith({ budgetBytes: 1, fixed: { rowChunks: 1, headGroups: 1, replay: 0 } }).then(
         () => '',
         String,
       );
@@ -216,7 +216,7 @@ describe(`the techniques for long sequences on the ${testSettings.device} @gpu`,
   const lora = { rank: 8, dropout: 0.1, targetModules: 'all-linear' } as const;
   const packed = { sequenceLength, packed: true };
   const wide = { hidden_size: 4096, num_attention_heads: 32, num_key_value_heads: 8, head_dim: 128 };
-  const jobs: Record<string, [config: object, options: BuildOptions, changes?: Partial<BuildRequest>]> = {
+  const jobs: Record<string, [config: object, options: BuildOptions, changes?: BuildRequest['fixed']]> = {
     'QLoRA with dropout': [llama, { sequenceLength, lora, quantization: 'nf4' }],
     'packed rows in a sliding window': [
       { ...llama, model_type: 'mistral', sliding_window: 600 },
@@ -233,12 +233,8 @@ describe(`the techniques for long sequences on the ${testSettings.device} @gpu`,
     it(`keep the losses and gradients of ${name}`, async () => {
       const engine = await openTestEngine('xla', { precision: 'bfloat16', deterministic: false });
       try {
-        const actual = await trainRandom(engine, config, options, {
-          ...allTechniques,
-          rowChunks: 5,
-          headGroups: 32,
-          ...changes,
-        });
+        const fixed = { ...allTechniques, rowChunks: 5, headGroups: 32, ...changes };
+        const actual = await trainRandom(engine, config, options, { fixed });
         assert.ok(
           techniquesOf(actual.training).length >= 2 && !actual.training.notes.join().includes(attentionFallback),
         );

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { estimatedTarget } from '../../compile/plan-target.ts';
 import { Planner } from '../../compile/planner.ts';
+import { plainStrategy } from '../../compile/strategy.ts';
 import { openEngine } from '../../engine/open.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import { runGraph } from '../../graph/testing/run-graph.ts';
@@ -60,20 +61,8 @@ describe('the micro-batches of a Hugging Face model', function () {
       const planner = await Planner.trace({ program, parameters: {}, seed: 0, batchSize: 7, recycling: true }, target);
       const [space] = planner.search.spaces;
       assert.deepEqual(space!.microBatches, [1, 2, 4, 7], planner.traces.training.splitObstacle);
-      const strategy = {
-        sharding: 'None',
-        recomputation: 0,
-        forwardSegments: 1,
-        lossChunks: 1,
-        rowChunks: 1,
-        headGroups: 1,
-        queryBlocks: 1,
-        replay: 0,
-        regathered: 0,
-        transposedCopies: 0,
-      } as const;
       for (const microBatches of space!.microBatches)
-        assert.ok(await planner.builder.traceOf({ ...strategy, microBatches }), `${microBatches} micro-batches`);
+        assert.ok(await planner.builder.traceOf({ ...plainStrategy, microBatches }), `${microBatches} micro-batches`);
     });
   }
 });

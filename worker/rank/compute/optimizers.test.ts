@@ -115,7 +115,7 @@ for (const name of testEngines) {
         microBatchSize: 8,
         seed: 7,
         recycling: true,
-        forwardSegments: 2,
+        fixed: { forwardSegments: 2 },
         engine,
         ...changes,
       });

@@ -42,7 +42,7 @@ const program: TrainingProgram = {
 
 async function checkChunkedDecoding(engine: Engine): Promise<void> {
   const request = { program, parameters: {}, batchSize: 1, seed: 1, recycling: true, singleRank: true, engine };
-  const training = await buildTraining({ ...request, lossChunks: 8 });
+  const training = await buildTraining({ ...request, fixed: { lossChunks: 8 } });
   const result = await trainSingleRank(training, { steps: 1 });
   assert.deepEqual(postedOf(result, 'completions')[0]?.samples, [{ prompt, completion: ` ${favorite} ${favorite}` }]);
   const [measured, predicted] = [result.finished.measuredPeakBytes, peakBytes(training)];

@@ -1,6 +1,7 @@
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
 import { shardingOf } from '../../communication/schedule/sharding.ts';
-import { type CompiledTraining, compileEvaluation } from '../../compile/build.ts';
+import type { CompiledTraining } from '../../compile/build.ts';
+import { compileForwardPass } from '../../compile/forward-passes.ts';
 import { type EvaluationPlan, traceEvaluation } from '../../compile/plan-evaluation.ts';
 import { targetOf } from '../../compile/plan-target.ts';
 import { feedSpecs } from '../../data/batch.ts';
@@ -226,12 +227,11 @@ export class Evaluator {
   async #plannedFor(samples: number): Promise<EvaluationPlan> {
     const known = this.#planned.get(samples);
     if (known !== undefined) return known;
-    const { training, evaluation } = this.#options;
+    const { training } = this.#options;
     const { request, data } = training;
     const resized = withBatchSize({ ...request, example: data.example }, samples);
     const traced = await traceEvaluation(resized, training.captured, targetOf(request.engine));
-    const lossChunks = Math.ceil((evaluation.lossChunks * samples) / evaluation.batchSize);
-    const planned = await compileEvaluation(training, traced, lossChunks);
+    const planned = await compileForwardPass(training, traced, samples);
     this.#planned.set(samples, planned);
     return planned;
   }

@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TrainingState } from '../../../checkpoint/state.ts';
 import { allTensors } from '../../../checkpoint/state-buffer.ts';
-import { type CompiledTraining, compileEvaluation } from '../../../compile/build.ts';
+import type { CompiledTraining } from '../../../compile/build.ts';
+import { compileForwardPass } from '../../../compile/forward-passes.ts';
 import { assignElementTypes } from '../../../compile/segments/mixed-precision.ts';
 import type { Engine } from '../../../engine/engine.ts';
 import { openEngine } from '../../../engine/open.ts';
@@ -88,7 +89,7 @@ async function decode(training: CompiledTraining, state: TrainingState, tokens: 
   const { graph: traced, cache } = (await captureDecoding({ ...request, ...options }, shape))!;
   const logits = traced.nodes.findLast(({ kernel }) => kernel === 'ArgMax')!.inputs['x'] as number;
   const withLogits = { ...traced, outputs: traced.outputs.with(0, logits) };
-  const { graph } = await compileEvaluation(training, { graph: withLogits, metrics: [] }, 1);
+  const { graph } = await compileForwardPass(training, { graph: withLogits, metrics: [] });
 
   const weights = new Map(allTensors(state).map(({ name, data }) => [name, data]));
   const constants = graph.constants.map((each) => ({ ...each, data: weights.get(each.weight ?? '') ?? each.data }));
