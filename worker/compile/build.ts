@@ -16,7 +16,7 @@ import { openEngine } from '../engine/open.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
 import type { Graph } from '../graph/graph.ts';
-import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
+import type { CaptureRequest } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type Plan } from '../memory/plan.ts';
 import { describeLora } from '../models/pretrained-weights.ts';
@@ -34,7 +34,7 @@ import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
-import { type CompiledPlan, type PlannerOptions, rowPackingOf } from './plan-builder.ts';
+import type { CompiledPlan, PlannerOptions } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
@@ -110,6 +110,8 @@ export interface CompiledTraining {
    * The traced graph, with one node per kernel. Its batch is `request.microBatchSize`, or else a rank's whole batch.
    */
   captured: Graph;
+  /** The traced graph of the plan's own pass, which may be smaller than `captured`, or packed differently. */
+  tracedPass: Graph;
   notes: readonly string[];
   ignoredSettings: readonly string[];
   optimizer: OptimizerOptions;
@@ -289,12 +291,9 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
 export function describeTraining(training: CompiledTraining): BuildSummary {
   const { request, captured: graph } = training;
   const { microBatches } = training.strategy;
-  const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
   const gpu = request.engine.allReduce?.device;
   const globalBatchSize = globalBatchSizeOf(request, training.machine.worldSize);
-  // The planner may have split the batch further than that of `graph`, and so have packed it differently.
-  const packing = graph.feeds.some(({ part }) => part === 'packing') && rowPackingOf(ofPass, targetOf(request.engine));
-  const passes = (globalBatchSize / ofPass.batchSize) * (packing ? packing.passes : 1);
+  const passes = (globalBatchSize / training.microBatchSize) * (training.rowPacking?.passes ?? 1);
   const choosesSharding = gpu !== undefined && (request.sharding ?? 'Auto') === 'Auto';
   return {
     kind: 'built',
@@ -312,7 +311,7 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     choices: [...training.notes, ...training.optimizerCosts],
     engine: request.engine.name,
     parameters: parameterCount(graph),
-    stepWork: stepWork(graph, gpu, training.machine.precision, passes),
+    stepWork: stepWork(training.tracedPass, gpu, training.machine.precision, passes),
     datasetSize: training.data.samples,
     operations: training.update.operations,
     orderObstacle: training.orderObstacle,

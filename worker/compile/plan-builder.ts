@@ -105,7 +105,7 @@ export class PlanBuilder {
     const segmentNotes = await compiler?.compile(computations, compilation);
 
     const { buckets, sharding, gathers } = step;
-    const { countGraph, isSingleMean } = (await this.traceOf(strategy))!;
+    const { graph: tracedPass, countGraph, isSingleMean } = (await this.traceOf(strategy))!;
     const { device } = this.machine;
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
@@ -116,6 +116,7 @@ export class PlanBuilder {
       strategy,
       microBatchSize: this.microBatchSizeOf(strategy),
       rowPacking,
+      tracedPass,
       graph: step.graph,
       plan,
       update: this.modelUpdate(strategy, step, plan),
@@ -197,6 +198,7 @@ export class PlanBuilder {
   }
 
   packingOf(strategy: Strategy): RowPacking | undefined {
+    if (strategy.padsRows) return undefined;
     const microBatchSize = this.microBatchSizeOf(strategy);
     if (!this.#packings.has(microBatchSize))
       this.#packings.set(microBatchSize, rowPackingOf({ ...this.request, microBatchSize }, this.target));

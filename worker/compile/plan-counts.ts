@@ -1,5 +1,5 @@
 import type { Bucket } from '../communication/types.ts';
-import { batchFeeds, dependentsOf, type Graph } from '../graph/graph.ts';
+import { batchFeeds, dependentsOf, type Graph, packsRows } from '../graph/graph.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planStep } from '../memory/plan.ts';
 import { outputBytes } from './plan-target.ts';
@@ -25,7 +25,7 @@ export interface CountPlan {
  * count such as that of its tokens. Counts that depend only on which samples are padding are known without the data.
  */
 export function isLoadedAhead(step: Graph, counts: Graph | undefined): boolean {
-  if (step.feeds.some(({ part }) => part === 'packing')) return true;
+  if (packsRows(step)) return true;
   return counts !== undefined && dependentsOf(counts.nodes, batchFeeds(counts)).has(counts.outputs[0]!);
 }
 

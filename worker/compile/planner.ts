@@ -5,10 +5,10 @@ import { defaultGpu } from '../engine/gpu-models.ts';
 import { callProgram } from '../errors/program-error.ts';
 import { formatBytes } from '../format.ts';
 import { captureTraining } from '../graph/capture.ts';
+import { packsRows } from '../graph/graph.ts';
 import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
-import { canRun } from './budget/estimate.ts';
 import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { fastestStrategy } from './budget/techniques.ts';
@@ -65,12 +65,7 @@ export class Planner {
     const evaluation = program.validation && (await traceEvaluation(ofPass, training.graph, target));
     const microBatches = new Map([[microBatchKey(request), { ...training, evaluationGraph: evaluation?.graph }]]);
     const traces = { optimizer, samples: ofPass.batchSize, training, evaluation, signatures, microBatches };
-    const planner = new Planner(request, target, { ...traces, derived: new Map() });
-    const { machine, search } = planner;
-    const mayNotFit = packedShape !== undefined && machine.deviceBytes < Infinity;
-    if (!mayNotFit || canRun(await search.choose(machine.deviceBytes), machine)) return planner;
-    // One pass of padded rows needs no gradient accumulators, so it may fit where packed passes do not.
-    return await Planner.trace({ ...given, example: { ...given.example!, rowLengths: undefined } }, target);
+    return new Planner(request, target, { ...traces, derived: new Map() });
   }
 
   private constructor(requested: PlanRequest, target: PlanTarget, traces: Traces) {
@@ -95,7 +90,8 @@ export class Planner {
     const maySplit = request.microBatchSize === undefined && training.splitObstacle === undefined;
     const counts = microBatchCounts(request.batchSize, Math.min(samples, request.batchSize));
     const splits = maySplit ? counts : counts.slice(0, 1);
-    const options = shardingOptions(request, { graph: training.graph, optimizer, splits, samples }, target);
+    const model = { graph: training.graph, optimizer, splits, samples, gainsFromPacking: packsRows(training.graph) };
+    const options = shardingOptions(request, model, target);
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 

@@ -5,7 +5,7 @@ import { formatCount } from '../format.ts';
 import type { RowLengths } from '../graph/example.ts';
 import type { PackedShape } from '../graph/packing-feeds.ts';
 
-/** How the passes of an encoder pack the rows of a micro-batch. See step/packed-passes.ts. */
+/** How the passes of an encoder pack the rows of a micro-batch. See step/passes.ts. */
 export interface RowPacking {
   shape: PackedShape;
   /** The mean number of passes that a micro-batch takes. */

@@ -2,7 +2,7 @@ import type { EngineSettings } from '../engine/engine.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { macCount } from '../graph/cost-model.ts';
-import type { Graph, Node, ValueId } from '../graph/graph.ts';
+import { type Graph, type Node, packingFeedOf, type ValueId } from '../graph/graph.ts';
 
 /** The work of all ranks in one step. The samples that pad an uneven batch do not count. */
 export interface StepWork {
@@ -30,9 +30,9 @@ export function stepWork(
     const { shape } = graph.values[feed.value]!;
     return feed.part === 'x' && feed.numEmbeddings !== undefined && shape[1]! > 1 ? [elementsOf(shape)] : [];
   });
-  const packed = graph.feeds.find(({ part }) => part === 'packing');
+  const packed = packingFeedOf(graph, 'sources');
   // Take the largest input and not the sum, since token ids, position ids and segment ids describe the same tokens.
-  const tokens = packed ? elementsOf(graph.values[packed.value]!.shape) : Math.max(...sequences);
+  const tokens = packed === undefined ? Math.max(...sequences) : elementsOf(graph.values[packed]!.shape);
   const model = gpu === undefined ? undefined : gpuModelOf(gpu);
   return {
     ...(sequences.length > 0 && { tokens: Math.round(passes * tokens) }),

@@ -6,6 +6,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
  */
 export const plainStrategy = {
   sharding: 'None' as ShardingKind,
+  padsRows: false,
   recomputation: 0,
   forwardSegments: 1,
   lossChunks: 1,

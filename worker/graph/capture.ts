@@ -43,7 +43,7 @@ import { type CustomLossCall, resizedTraces } from './loss/resized-traces.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { type CaptureRequest, exampleFor, ofOneMicroBatch, outputsOf } from './model.ts';
-import { PackingFeeds } from './packing-feeds.ts';
+import { PackingFeeds, withTokenMask } from './packing-feeds.ts';
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
@@ -301,7 +301,7 @@ function inputFeeds<P>({ tree, recording }: Session, request: CaptureRequest<P>)
     return { part: 'x', name, value: recording.valueOf(tensor), ...(isImage && { preprocessing }) };
   });
   const packing = packedShape && new PackingFeeds(recording, model, packedShape, batchSize);
-  return { list, tensors, packing };
+  return { list: packing ? withTokenMask(list) : list, tensors, packing };
 }
 
 function feedTargets({ recording }: Session, { targets }: Objective, { list }: Feeds): Tensor[] {

@@ -128,6 +128,8 @@ export interface Feed {
    * smallest of those tables.
    */
   numEmbeddings?: number;
+  /** Set if passes pack rows, for the input `[rows, length]` whose last 1 in a row marks the end of that row. */
+  isTokenMask?: true;
 }
 
 /** A scalar input that turns the sum of a loss term into a mean over all ranks. See `normalizeLoss`. */
@@ -141,8 +143,9 @@ export interface SampleMaskFeed extends Pick<Feed, 'name' | 'value'> {
 }
 
 /** An input that says where a pass puts the rows of its micro-batch. See packing-feeds.ts. */
-export interface PackingFeed extends Pick<Feed, 'name' | 'value'> {
+export interface PackingFeed extends Pick<Feed, 'value'> {
   part: 'packing';
+  name: 'sources' | 'positions' | 'firstTokens' | 'usedTokens';
 }
 
 /**
@@ -200,6 +203,15 @@ export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
   return graph.feeds.filter(
     (feed) => feed.part !== 'sampleMask' && feed.part !== 'packing' && feed.part !== 'lossScale',
   );
+}
+
+/** Undefined if the graph's passes do not pack rows. */
+export function packingFeedOf({ feeds }: Pick<Graph, 'feeds'>, name: PackingFeed['name']): ValueId | undefined {
+  return feeds.find((feed) => feed.part === 'packing' && feed.name === name)?.value;
+}
+
+export function packsRows(graph: Pick<Graph, 'feeds'>): boolean {
+  return packingFeedOf(graph, 'sources') !== undefined;
 }
 
 /** Returns the values in `sources`, and all values that depend on them directly or indirectly. */

@@ -1,7 +1,7 @@
 import type { LayersModel, Tensor } from '../engine/tf.ts';
 import { type PackedRows, tokensAt, withPackedRows } from '../layers/packed-rows.ts';
 import { classTokenTail } from './class-token-tail.ts';
-import type { PackingFeed } from './graph.ts';
+import type { Feed, PackingFeed } from './graph.ts';
 import type { Recording } from './recording.ts';
 
 /** The samples of a pass. They are at least as long as the model's input. */
@@ -12,7 +12,7 @@ export interface PackedShape {
 
 /**
  * The inputs with which a pass picks some rows of its micro-batch, and packs them into fewer samples. The model, and so
- * its checkpoints and exports, is the same as without packing. See step/packed-passes.ts.
+ * its checkpoints and exports, is the same as without packing. See step/passes.ts.
  */
 export class PackingFeeds {
   readonly list: PackingFeed[] = [];
@@ -21,7 +21,7 @@ export class PackingFeeds {
   readonly #rows: PackedRows;
 
   constructor(recording: Recording, model: LayersModel, { samples, length }: PackedShape, rows: number) {
-    const feed = (name: string, shape: number[]) => {
+    const feed = (name: PackingFeed['name'], shape: number[]) => {
       const tensor = recording.feed(shape, 'int32');
       this.list.push({ part: 'packing', name, value: recording.valueOf(tensor) });
       return tensor;
@@ -41,4 +41,9 @@ export class PackingFeeds {
   apply<T>(inputs: readonly Tensor[], model: (packed: Tensor[]) => T): T {
     return withPackedRows(this.#rows, () => model(inputs.map((input) => tokensAt(input, this.#sources))));
   }
+}
+
+/** Marks the input of an encoder from which a pass learns the length of each row. */
+export function withTokenMask(feeds: readonly Feed[]): Feed[] {
+  return feeds.map((feed) => (feed.name === 'attention_mask' ? { ...feed, isTokenMask: true } : feed));
 }

@@ -8,6 +8,7 @@ import { epochsMessages, totalSteps } from '../data/epochs.ts';
 import { learningWarnings } from '../data/learning-warnings.ts';
 import { describePlan } from '../data/plan/data-plan.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
+import { packsRows } from '../graph/graph.ts';
 import { exportProblem } from '../models/export/hugging-face.ts';
 import { programDirectory } from '../program/directory.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
@@ -118,12 +119,7 @@ function paddingWarnings(
  * patterns in the graph are detected, so an empty list does not prove that the results are independent of the split.
  */
 export function splitWarnings(
-  {
-    captured: graph,
-    microBatchSize,
-    rowPacking,
-    validation,
-  }: Pick<CompiledTraining, 'captured' | 'microBatchSize' | 'rowPacking' | 'validation'>,
+  { captured: graph, microBatchSize, validation }: Pick<CompiledTraining, 'captured' | 'microBatchSize' | 'validation'>,
   globalBatchSize: number,
 ): string[] {
   const warnings: string[] = [];
@@ -139,7 +135,7 @@ export function splitWarnings(
   const advice = 'to compare runs of different sizes, give them the same training.microBatchSize';
   if (graph.nodes.some(({ kernel }) => kernel === 'BatchNormTraining'))
     warnings.push(`batch normalization computes its statistics from ${scope}; ${advice}, or use layerNormalization`);
-  if (rowPacking === undefined && comparesSamples(graph, microBatchSize))
+  if (!packsRows(graph) && comparesSamples(graph, microBatchSize))
     warnings.push(`samples are compared with each other, as in a contrastive loss, but only ${scope}; ${advice}`);
   if (graph.randomInputs.length > 0)
     warnings.push(

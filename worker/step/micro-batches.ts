@@ -9,7 +9,7 @@ import type { HostData } from '../engine/tensor.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { batchFeeds } from '../graph/graph.ts';
 import type { RunRequest } from './messages.ts';
-import { emptyPass, type PassShape, packedPassesOf, passShapeOf } from './packed-passes.ts';
+import { maxPassesOf, passesOf, sampleMasksOf } from './passes.ts';
 import { readNow, type StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
@@ -64,9 +64,8 @@ export class MicroBatchSource {
   readonly #request: RunRequest;
   readonly #trainer: { context: StepContext; weights: Weights };
   readonly #batches: AsyncIterator<PreparedBatch>;
-  /** For each micro-batch of a step, a list that holds its sample mask. The lists are empty if nothing is padded. */
-  readonly #masks: readonly Feeds[];
-  readonly #packing: PassShape | undefined;
+  /** For each micro-batch of a step, the number of its samples that are not padding. */
+  readonly #samples: readonly number[];
   readonly #loadsAhead: boolean;
   /** The one-based step that `#ahead` belongs to. */
   #aheadStep: number;
@@ -79,36 +78,38 @@ export class MicroBatchSource {
     this.#request = request;
     this.#trainer = trainer;
     this.#batches = data.training(feedSpecs(graph), this.shard);
-    this.#masks = sampleMasksOf(request, this.shard.globalBatchSize);
-    this.#packing = passShapeOf(graph);
+    this.#samples = samplesOfMicroBatches(request, this.shard.globalBatchSize);
     this.#loadsAhead = isLoadedAhead(graph, request.training.counts?.graph);
     this.#aheadStep = request.state.step;
   }
 
-  /** The most passes that a step can have. Each row of a micro-batch may need its own. */
+  /** The most passes that a step can have. */
   get maxPasses(): number {
-    return this.#masks.length * (this.#packing?.rows ?? 1);
+    return this.#samples.length * maxPassesOf(this.#request.training.graph);
   }
 
   /** The passes of the step that has begun. */
   get passes(): number {
-    return this.#current?.passes.length ?? this.#masks.length;
+    return this.#current?.passes.length ?? this.#samples.length;
   }
 
   /** If the loss needs counts, call before each step. Waits until all ranks have counted the step's batch. */
   async beginStep(plan: CountPlan): Promise<void> {
     const isFirstStep = this.#ahead === undefined;
-    if (isFirstStep) for (const index of this.#masks.keys()) await this.#countAhead(plan, index);
+    if (isFirstStep) for (const index of this.#samples.keys()) await this.#countAhead(plan, index);
     const batch = this.#ahead!;
     const sums = this.#globalCounts(batch);
     // The optimizer divides the gradients by the micro-batches of all ranks. The scale includes this factor to cancel
     // the division.
-    const divisor = this.#request.worldSize * this.#masks.length;
+    const divisor = this.#request.worldSize * this.#samples.length;
     const scaleOf = (count: number) => Float32Array.of(count === 0 ? 0 : divisor / count);
     const mostPasses = sums.subarray(plan.terms).findLastIndex((ranks) => ranks > 0) + 1;
     const passes = [...batch.passes];
-    while (passes.length < mostPasses)
-      passes.push({ ...passes.at(-1)!, layout: emptyPass(this.#packing!), firstCount: 0 });
+    while (passes.length < mostPasses) {
+      const last = passes.at(-1)!;
+      const [empty] = passesOf(this.#request.training.graph, { data: last.data, samples: 0 });
+      passes.push({ ...last, layout: empty!.layout, firstCount: 0 });
+    }
     this.#current = { ...batch, passes, scales: Array.from(sums.subarray(0, plan.terms), scaleOf) };
   }
 
@@ -117,10 +118,12 @@ export class MicroBatchSource {
    * next call.
    */
   async next(index: number): Promise<PassInputs> {
-    const { counts } = this.#request.training;
-    if (counts === undefined)
-      return { feeds: [...(await this.#load()), ...this.#masks[index]!], microBatchesDone: index + 1 };
-    if (index < this.#masks.length) await this.#countAhead(counts, index);
+    const { counts, graph } = this.#request.training;
+    if (counts === undefined) {
+      const masks = sampleMasksOf(graph, this.#samples[index]!);
+      return { feeds: [...(await this.#load()), ...masks], microBatchesDone: index + 1 };
+    }
+    if (index < this.#samples.length) await this.#countAhead(counts, index);
     const { passes, scales } = this.#current!;
     const { data = await this.#load(), layout, firstCount, microBatchesDone } = passes[index]!;
     return {
@@ -155,7 +158,7 @@ export class MicroBatchSource {
 
   /** Counts a micro-batch of the next step, if a step remains. After the last one, starts the counts' all-reduce. */
   async #countAhead(plan: CountPlan, index: number): Promise<void> {
-    const { reducer, steps } = this.#request;
+    const { reducer, steps, training } = this.#request;
     if (index === 0) {
       this.#aheadStep += 1;
       this.#ahead = { passes: [], counts: new Float32Array(plan.terms) };
@@ -165,10 +168,11 @@ export class MicroBatchSource {
       // The data is copied, because the loader reuses its buffers.
       const data = this.#loadsAhead ? (await this.#load()).map((feed) => feed.slice()) : undefined;
       const countedData = data ?? batchFeeds(plan.graph).map(() => new Float32Array());
-      const ownCounts = this.#count(plan, [...countedData, ...this.#masks[index]!]);
-      const layouts = this.#layoutsOf(data, index);
-      for (const [at, layout] of layouts.entries()) {
-        const ends = at === layouts.length - 1;
+      const samples = this.#samples[index]!;
+      const ownCounts = this.#count(plan, [...countedData, ...sampleMasksOf(training.graph, samples)]);
+      const passes = passesOf(training.graph, { data, samples });
+      for (const [at, { layout }] of passes.entries()) {
+        const ends = at === passes.length - 1;
         batch.passes.push({
           data,
           layout,
@@ -178,17 +182,11 @@ export class MicroBatchSource {
       }
       batch.counts = batch.counts.map((count, term) => count + ownCounts[term]!);
     }
-    const isLast = index === this.#masks.length - 1;
+    const isLast = index === this.#samples.length - 1;
     if (!isLast || plan.bucket === undefined) return;
     const values = new Float32Array(plan.bucket.elements).fill(1, plan.terms, plan.terms + batch.passes.length);
     values.set(batch.counts);
     reducer.submitValues(plan.bucket.id, values);
-  }
-
-  #layoutsOf(data: Feeds | undefined, index: number): Feeds[] {
-    const masks = this.#masks[index]!;
-    if (this.#packing === undefined) return [masks];
-    return packedPassesOf(this.#request.training.graph, data!, masks[0]!.lastIndexOf(1) + 1);
   }
 
   #globalCounts({ counts }: CountedBatch): Float32Array {
@@ -221,12 +219,9 @@ function shardOf({ training, state, rank, worldSize, maxWorldSize, steps }: RunR
   return { rank, worldSize, batchSize, microBatchSize, globalBatchSize, seed, dataStreams, ...range };
 }
 
-/** A sample mask is 1 for a real sample and 0 for padding. */
-function sampleMasksOf({ training, rank }: RunRequest, globalBatchSize: number): Feeds[] {
-  const { graph, request, strategy, microBatchSize } = training;
-  const isPadded = graph.feeds.some(({ part }) => part === 'sampleMask');
+function samplesOfMicroBatches({ training, rank }: RunRequest, globalBatchSize: number): number[] {
+  const { request, strategy, microBatchSize } = training;
   const realSamples = samplesOfRank(globalBatchSize, request.batchSize, rank);
-  const maskOf = (index: number) =>
-    Float32Array.from({ length: microBatchSize }, (_, at) => Number(index * microBatchSize + at < realSamples));
-  return Array.from({ length: strategy.microBatches }, (_, index) => (isPadded ? [maskOf(index)] : []));
+  const samplesOf = (index: number) => Math.max(0, Math.min(microBatchSize, realSamples - index * microBatchSize));
+  return Array.from({ length: strategy.microBatches }, (_, index) => samplesOf(index));
 }

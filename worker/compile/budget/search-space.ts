@@ -12,7 +12,7 @@ import { isFp8Projection } from '../rewrites/fp8-matmuls.ts';
 import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
-import { type FixedFields, searchSpaceOf } from './techniques.ts';
+import { type FixedFields, type SearchedJob, searchSpacesOf } from './techniques.ts';
 
 /** Constraints on the search for a memory-saving strategy. */
 export interface SearchOptions extends StepOptions {
@@ -39,10 +39,10 @@ export function needsXla(setting: string): ConfigurationError {
 
 export function shardingOptions(
   options: SearchOptions,
-  model: { graph: Graph; optimizer: OptimizerOptions; splits: readonly number[]; samples: number },
+  model: Pick<SearchedJob, 'graph' | 'samples' | 'splits' | 'gainsFromPacking'> & { optimizer: OptimizerOptions },
   target: PlanTarget,
 ): ShardingOption[] {
-  const { graph, optimizer, splits, samples } = model;
+  const { graph, optimizer } = model;
   const { ranks } = options;
   const elements = (ids: readonly { value: number }[]) =>
     ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
@@ -51,22 +51,20 @@ export function shardingOptions(
   const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
   const shardings = hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const];
   const job = {
-    graph,
-    samples,
-    splits,
+    ...model,
     rows: rowCountOf(graph),
     isCompiled: target.compiler !== undefined,
     fastestSegments: defaultForwardSegments(graph, target.compiler?.settings.device ?? 'cpu', hasPeers),
     trainsWithFp8: options.multipliesFp8 === true && !options.onlyEvaluates && graph.nodes.some(isFp8Projection),
   };
-  return shardings.map((sharding) => {
+  return shardings.flatMap((sharding) => {
     const shards = sharding === 'None' ? 1 : ranks!.worldSize;
     const copyShards = workingShards(sharding, ranks);
-    return {
-      space: searchSpaceOf({ ...job, shardingKind: sharding, gathersWeights: copyShards > 1 }, options.fixed),
-      // A lower bound, which counts two bytes for each frozen parameter.
-      stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
-    };
+    // This lower bound counts two bytes for each frozen parameter.
+    const stateBytes =
+      ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards;
+    const spaces = searchSpacesOf({ ...job, shardingKind: sharding, gathersWeights: copyShards > 1 }, options.fixed);
+    return spaces.map((space) => ({ space, stateBytes }));
   });
 }
 

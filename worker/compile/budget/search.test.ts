@@ -19,6 +19,7 @@ const space = {
   replay: [0],
   microBatches: [1],
   sharding: ['Full'],
+  padsRows: [false],
   regathered: [0, 1],
   transposedCopies: [0],
 } as const;

@@ -3,9 +3,9 @@ import type { Strategy } from '../strategy.ts';
 import { type Candidate, canRun, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
 import { usesLastResorts, withLastResorts } from './last-resorts.ts';
 import { type EstimateStrategy, StrategySearch } from './search.ts';
-import { fastestStrategy, type SearchSpace } from './techniques.ts';
+import { fastestStrategy, isInSpace, type SearchSpace } from './techniques.ts';
 
-/** One value of `memory.sharding` that the planner may choose. */
+/** One value of `memory.sharding` that the planner may choose, with one value of each other field that is no number. */
 export interface ShardingOption {
   space: SearchSpace;
   /** The bytes of a rank's weights and optimizer state. No plan with this sharding can need less. */
@@ -23,14 +23,17 @@ export interface CostModel {
 /** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
 
-/** Runs a separate search for each kind of sharding, because each kind has its own best ways to save memory. */
+/**
+ * Runs a separate search for each kind of sharding, and for packed and padded rows, because each has its own best ways
+ * to save memory.
+ */
 export class ShardingSearch {
   readonly spaces: readonly SearchSpace[];
   readonly #options: readonly SearchedOption[];
   readonly #costs: CostModel;
   readonly #machine: Machine;
 
-  /** @param options sorted from the least sharding to the most sharding */
+  /** @param options sorted from the least sharding to the most sharding, and then from the fastest */
   constructor(options: readonly ShardingOption[], costs: CostModel, machine: Machine) {
     this.spaces = options.map(({ space }) => space);
     this.#options = options.map((option) => ({
@@ -43,7 +46,8 @@ export class ShardingSearch {
 
   /** The strategy to use without a search. Defined only if there is no budget and only one kind of sharding. */
   get onlyStrategy(): Strategy | undefined {
-    const needsSearch = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
+    const kinds = new Set(this.spaces.flatMap(({ sharding }) => sharding));
+    const needsSearch = kinds.size > 1 || this.#machine.deviceBytes < Infinity;
     return needsSearch ? undefined : fastestStrategy(this.spaces[0]!);
   }
 
@@ -97,9 +101,11 @@ export class ShardingSearch {
       candidate.deviceBytes <= budgetBytes &&
       isAllowed(candidate) &&
       (best === undefined || isBetter(candidate, best, machine));
+    let fitsWithoutSharding = false;
     for (const option of this.#options) {
-      const { search, stateBytes } = option;
-      if (stateBytes > budgetBytes) continue;
+      const { search, space, stateBytes } = option;
+      const isSharded = space.sharding[0] !== 'None';
+      if (stateBytes > budgetBytes || (fitsWithoutSharding && !isSharded)) continue;
       const fastest = await search.choose(Infinity);
       // Saving memory never makes a plan faster. So skip this sharding if its fastest strategy cannot beat `best`.
       const bestCase = { ...fastest, deviceBytes: 0 };
@@ -107,8 +113,10 @@ export class ShardingSearch {
         const candidate = await chooseOf(option, budgetBytes, mayUseLastResorts);
         if (improves(candidate)) best = candidate;
       }
-      // Stop if this kind of sharding fits even with its fastest strategy. More sharding would only add all-gathers.
-      if (fastest.strategy.sharding !== 'None' && unmetConstraints(fastest, machine).length === 0) break;
+      if (unmetConstraints(fastest, machine).length > 0) continue;
+      // Even the fastest strategy fits. Later options only save memory, except that some sharding can be faster than none.
+      if (isSharded) break;
+      fitsWithoutSharding = true;
     }
     return best;
   }
@@ -146,7 +154,9 @@ export class ShardingSearch {
   }
 
   #optionOf(strategy: Strategy): SearchedOption {
-    return this.#options.find(({ space }) => space.sharding.includes(strategy.sharding))!;
+    const ofSharding = this.#options.filter(({ space }) => space.sharding.includes(strategy.sharding));
+    // The strategy may be that of a similar job, which had more options.
+    return ofSharding.find(({ space }) => isInSpace(space, strategy)) ?? ofSharding[0]!;
   }
 }
 

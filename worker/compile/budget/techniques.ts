@@ -27,6 +27,8 @@ export interface SearchedJob {
   gathersWeights: boolean;
   /** Whether the backward pass multiplies by frozen weights in FP8. */
   trainsWithFp8: boolean;
+  /** Whether passes that pack an encoder's rows are faster than padded rows. */
+  gainsFromPacking: boolean;
   /** The numbers of micro-batches into which the batch can be split. */
   splits: readonly number[];
 }
@@ -74,7 +76,7 @@ interface Technique<Value> {
   values: (job: SearchedJob) => readonly Value[] | undefined;
   /** Says in a few words what a plan does. Undefined if there is nothing to say. */
   describe: (value: Value, candidate: Candidate) => string | undefined;
-  /** A field with neither of these two has a separate search for each value. See sharding-search.ts. */
+  /** A number needs one of these two. Any other field has a separate search for each value. See sharding-search.ts. */
   moves?: Moves;
   lastResort?: LastResort;
   /** Whether the technique also applies to a forward pass alone, such as validation. */
@@ -118,6 +120,17 @@ export const techniques: { readonly [Name in keyof Strategy]: Technique<Strategy
   sharding: {
     values: ({ shardingKind }) => [shardingKind],
     describe: (kind) => (kind === 'None' ? undefined : `${kind} sharding`),
+  },
+
+  /**
+   * Whether an encoder's rows stay padded, although packed passes are faster. One pass of padded rows needs no gradient
+   * accumulators, so it may fit where packed passes do not. See row-packing.ts.
+   */
+  padsRows: {
+    values: ({ gainsFromPacking }) => (gainsFromPacking ? [false, true] : undefined),
+    describe: (pads) => (pads ? 'padded rows instead of packed ones' : undefined),
+    appliesToEvaluation: true,
+    changesTrace: true,
   },
 
   /** The fraction of segments that free their weights after the forward pass, like FSDP's `reshard_after_forward`. */
@@ -239,9 +252,12 @@ export const techniques: { readonly [Name in keyof Strategy]: Technique<Strategy
 export type SearchSpace = { readonly [Name in keyof Strategy]: readonly Strategy[Name][] };
 
 /** The names of the techniques, in the order in which the search tries them. */
-export const techniqueNames = Object.keys(plainStrategy) as readonly (keyof Strategy)[];
+const techniqueNames = Object.keys(plainStrategy) as readonly (keyof Strategy)[];
 
 export const dimensions = techniqueNames.filter((name): name is Dimension => typeof plainStrategy[name] === 'number');
+
+/** The fields whose values each have their own search. */
+const separateNames = techniqueNames.filter((name) => typeof plainStrategy[name] !== 'number');
 
 function strategyOf(valueOf: (name: keyof Strategy) => Strategy[keyof Strategy]): Strategy {
   return Object.fromEntries(techniqueNames.map((name) => [name, valueOf(name)])) as Strategy;
@@ -249,14 +265,25 @@ function strategyOf(valueOf: (name: keyof Strategy) => Strategy[keyof Strategy])
 
 export type FixedFields = { readonly [Name in keyof Strategy]?: Strategy[Name] | undefined };
 
-/** @param fixed overrides the values of the techniques that the job can use */
-export function searchSpaceOf(job: SearchedJob, fixed: FixedFields = {}): SearchSpace {
+/**
+ * Lists the spaces that are searched separately, starting with the fastest.
+ * @param fixed overrides the values of the techniques that the job can use
+ */
+export function searchSpacesOf(job: SearchedJob, fixed: FixedFields = {}): SearchSpace[] {
   const valuesOf = (name: keyof Strategy) => {
     const values = techniques[name].values(job);
     if (values === undefined) return [plainStrategy[name]];
     return fixed[name] === undefined ? values : [fixed[name]];
   };
-  return Object.fromEntries(techniqueNames.map((name) => [name, valuesOf(name)])) as unknown as SearchSpace;
+  let spaces = [Object.fromEntries(techniqueNames.map((name) => [name, valuesOf(name)])) as unknown as SearchSpace];
+  for (const name of separateNames)
+    spaces = spaces.flatMap((space) => space[name].map((value) => ({ ...space, [name]: [value] })));
+  return spaces;
+}
+
+/** Whether a strategy belongs to one of the spaces of {@link searchSpacesOf}. */
+export function isInSpace(space: SearchSpace, strategy: Strategy): boolean {
+  return separateNames.every((name) => space[name][0] === strategy[name]);
 }
 
 export function fastestStrategy(space: SearchSpace): Strategy {

@@ -25,7 +25,7 @@ async function skippingMatMuls(rows: number, packedShape?: { samples: number; le
   return skipping.map((node) => elementsOf(values[weightOf(node)]!.shape)).sort((a, b) => a - b);
 }
 
-// step/packed-passes.test.ts compares the results with those of padded rows.
+// step/passes.test.ts compares the results with those of padded rows.
 describe('skipPadding', () => {
   const packedShape = { samples: 2, length: tokens / 2 };
 

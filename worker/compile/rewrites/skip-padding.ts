@@ -1,5 +1,5 @@
 import { elementsOf } from '../../engine/tensor.ts';
-import { dependentsOf, type Graph, type Node, type ValueId } from '../../graph/graph.ts';
+import { dependentsOf, type Graph, type Node, packingFeedOf, type ValueId } from '../../graph/graph.ts';
 
 /**
  * Tells the matmuls over the tokens of a packed pass how many tokens its rows use, so that they can leave out the
@@ -7,13 +7,13 @@ import { dependentsOf, type Graph, type Node, type ValueId } from '../../graph/g
  */
 export function skipPadding(graph: Graph): Graph {
   const packing = new Map(graph.feeds.flatMap(({ part, name, value }) => (part === 'packing' ? [[name, value]] : [])));
-  const usedRows = packing.get('usedTokens');
-  const sources = packing.get('sources');
+  const usedRows = packingFeedOf(graph, 'usedTokens');
+  const sources = packingFeedOf(graph, 'sources');
   if (usedRows === undefined || sources === undefined) return graph;
   const shapeOf = (id: ValueId) => graph.values[id]!.shape;
   const tokens = elementsOf(shapeOf(sources));
   // The head has a row for each row of the micro-batch. If these were as many, its matmuls would look like the others.
-  if (elementsOf(shapeOf(packing.get('firstTokens')!)) === tokens) return graph;
+  if (elementsOf(shapeOf(packingFeedOf(graph, 'firstTokens')!)) === tokens) return graph;
 
   const activations = dependentsOf(graph.nodes, [{ value: sources }]);
   const hasTokenRows = (id: ValueId) => activations.has(id) && elementsOf(shapeOf(id).slice(0, -1)) === tokens;

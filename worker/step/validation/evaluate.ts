@@ -11,7 +11,7 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { type MetricLayout, splitStatistics } from '../../graph/loss/statistics.ts';
 import { withBatchSize } from '../../graph/model.ts';
 import type { MetricSum } from '../../membership/generated/control.ts';
-import { packedPassesOf } from '../packed-passes.ts';
+import { masksSamples, passesOf } from '../passes.ts';
 import { readNow, type StepContext } from '../step-context.ts';
 import { trainStep } from '../train-step.ts';
 import { openLedger, type Weights } from '../weights.ts';
@@ -83,16 +83,18 @@ export class Evaluator {
     try {
       for (let { next } = pass; next.done !== true; next = await pass.chunks.next()) {
         const { samples, feeds, indices } = next.value;
-        // Packed passes mask the rows that a short batch lacks, so it needs no graph of its own.
-        const size = training.rowPacking ? evaluation.batchSize : samples;
+        // A short batch needs a graph of its own, unless the samples that it lacks can be masked.
+        const size = masksSamples(evaluation.graph) ? evaluation.batchSize : samples;
         if (opened?.samples !== size) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
           opened = this.open(size, await this.whileDelayed(this.#plannedFor(size)));
         }
         const outputsOfSamples: Float32Array[][] = [];
-        for (const { inputs, members } of this.#passesOf(feeds, samples)) {
+        const data = feeds.map((feed) => paddedTo(feed, (feed.length / samples) * size));
+        for (const { layout, members } of passesOf(opened.planned.graph, { data, samples })) {
           if (!this.joinBatch(isStopped)) return undefined;
+          const inputs = [...data, ...layout];
           const [statistics, ...rowOutputs] = forwardPass(opened, inputs) as [Float32Array, ...Float32Array[]];
           opened.context.reducer.check();
           if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
@@ -122,23 +124,6 @@ export class Evaluator {
       await pass.chunks.return?.();
     }
     return (await this.serveAllGathers(isStopped)) ? [...totals.values()] : undefined;
-  }
-
-  /** The passes of a batch. `members` are the positions of the samples that a pass evaluates. */
-  #passesOf(feeds: readonly HostData[], samples: number): { inputs: readonly HostData[]; members: number[] }[] {
-    const { training, evaluation } = this.#options;
-    const all = [...Array(samples).keys()];
-    if (training.rowPacking === undefined) return [{ inputs: feeds, members: all }];
-    const whole = feeds.map((feed) => {
-      const length = (feed.length / samples) * evaluation.batchSize;
-      const padded = feed instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
-      padded.set(feed);
-      return padded;
-    });
-    return packedPassesOf(evaluation.graph, whole, samples).map((layout) => {
-      const [sampleMask] = layout;
-      return { inputs: [...whole, ...layout], members: all.filter((at) => sampleMask[at] === 1) };
-    });
   }
 
   /**
@@ -249,6 +234,13 @@ export function forwardPass({ planned: { schedule, graph }, context }: Opened, f
   const { read } = trainStep(schedule, context, feeds, 0);
   const readOrder = schedule.events.flatMap((event) => (event.kind === 'read' ? event.value : []));
   return graph.outputs.map((value) => read[readOrder.indexOf(value)]!.data);
+}
+
+function paddedTo(feed: HostData, length: number): HostData {
+  if (feed.length === length) return feed;
+  const padded = feed instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
+  padded.set(feed);
+  return padded;
 }
 
 /** The part of an output that belongs to the sample at position `at`, of `samples`. */

@@ -6,7 +6,7 @@ import { generator } from '../engine/random.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fromConfig } from '../models/hugging-face/build-model.ts';
 import { defineTraining } from '../program/define.ts';
-import { layOutRows } from './packed-passes.ts';
+import { layOutRows } from './passes.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 describe('the layout of packed passes', () => {
