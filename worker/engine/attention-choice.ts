@@ -35,6 +35,21 @@ export function attendsBySample({ q, k }: AttentionShapes): boolean {
   return q.shape[0]! > 1 && elementsOf(q.shape.slice(0, 3)) * k.shape[1]! >= minLoopedScores;
 }
 
+/** The scores of all heads of such a tile stay in a core's cache. */
+export const tileTokens = 64;
+
+/**
+ * Whether a CPU skips the pairs of tokens that belong to different rows of an encoder's samples. It then holds the
+ * scores of only one pair of tiles. See xla/lowering/kernels/attention-tiles.ts.
+ */
+export function attendsInTiles(
+  { q, positions, sinks, firstQuery }: AttentionShapes & { sinks?: unknown; firstQuery?: unknown },
+  isCausal: boolean,
+): boolean {
+  const isWhole = sinks === undefined && firstQuery === undefined;
+  return !isCausal && positions !== undefined && isWhole && q.shape[1]! > 2 * tileTokens;
+}
+
 /** The start of the note that the user sees if a GPU cannot use fused attention. */
 export const attentionFallback = "attention falls back from cuDNN's fused kernel to ops that take more time and memory";
 

@@ -2,8 +2,10 @@ import {
   type AttentionShapes,
   type AttentionTarget,
   attendsBySample,
+  attendsInTiles,
   chooseAttention,
   cudnnWorkspaceBytes,
+  tileTokens,
 } from '../../engine/attention-choice.ts';
 import { type ChunkedAttrs, chunkedAttrsOf, chunkedKernel } from '../../engine/chunked.ts';
 import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
@@ -192,6 +194,14 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   const [, keys] = shapes.k.shape as Axes;
   const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
+  if (gpu === undefined && attendsInTiles(shapes, call.attrs['causal'] === true)) {
+    // The loop over the tiles carries its sums in float32: the output, or the gradients of the queries, keys and values.
+    const summed = isGradient
+      ? elementsOf(shapes.q.shape) + 2 * elementsOf(shapes.k.shape)
+      : elementsOf(shapes.q.shape);
+    const tileBytes = elementBytes.f32 * heads * tileTokens ** 2;
+    return { workspace: elementBytes.f32 * summed, scores: (isGradient ? 3 : 2) * tileBytes, kept: 0 };
+  }
   const samplesAtOnce = gpu === undefined && attendsBySample(shapes) ? 1 : batch;
   // Without cuDNN, the scores and probabilities are stored in float32. The backward pass also stores their gradients.
   if (choice?.kernel !== 'cudnn') {

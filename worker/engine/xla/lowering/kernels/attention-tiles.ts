@@ -1,3 +1,4 @@
+import { tileTokens } from '../../../attention-choice.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { type Capture, dynamicRow, forLoopOfAll, withDynamicRow } from '../stablehlo/control.ts';
 import {
@@ -28,9 +29,6 @@ import type { Inputs } from './lowering.ts';
  * a loop visits only the pairs of tiles that share a row. The time thus depends on the lengths of the rows, and not on
  * that of a sample. Partial results are merged by their logSumExp, as in FlashAttention (Dao et al., 2022).
  */
-
-/** The scores of all heads of such a tile stay in a core's cache. */
-export const tileTokens = 64;
 
 type Operands = Inputs<'q' | 'k' | 'v' | 'positions'>;
 /** A sample of one tile. `isVisible` is [1, queries, keys]. */

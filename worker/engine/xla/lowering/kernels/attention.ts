@@ -1,4 +1,4 @@
-import { type AttentionChoice, attentionFallback, chooseAttention } from '../../../attention-choice.ts';
+import { type AttentionChoice, attendsInTiles, attentionFallback, chooseAttention } from '../../../attention-choice.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
   add,
@@ -22,7 +22,7 @@ import {
 } from '../stablehlo/ops.ts';
 import { f32 } from '../stablehlo/types.ts';
 import { overSamples } from './attention-samples.ts';
-import { type TileOperands, tiledAttention, tiledAttentionGrad, tileTokens } from './attention-tiles.ts';
+import { type TileOperands, tiledAttention, tiledAttentionGrad } from './attention-tiles.ts';
 import {
   type AttentionOperands,
   type BackwardOperands,
@@ -204,20 +204,12 @@ function sinksGrad(sinks: Tensor, { y, dy, logSumExp }: BackwardOperands): Tenso
   return mul(sum(mul(probabilities, delta), [0, 2]), -1);
 }
 
-/** Whether a CPU skips the pairs of tokens that belong to different rows of an encoder's samples. */
 function runsInTiles(
   inputs: AttentionInputs,
   { causal }: AttentionAttrs,
   context: Context,
 ): inputs is AttentionInputs & Inputs<'positions'> {
-  return (
-    context.platform !== 'cuda' &&
-    !causal &&
-    inputs.positions !== undefined &&
-    inputs.sinks === undefined &&
-    inputs.firstQuery === undefined &&
-    sizeOf(inputs.q, 1) > 2 * tileTokens
-  );
+  return context.platform !== 'cuda' && attendsInTiles(inputs, causal);
 }
 
 function ofTile({ isVisible, ...tile }: TileOperands, { scale }: AttentionAttrs): AttentionOperands {
