@@ -96,7 +96,7 @@ describe('the defaults of the programs for text', function () {
     });
 
     for (const name of ['causal-lm', 'dpo'] as const)
-      it(`name a sequenceLength with which ${name} fits its memory, and the rows that it cuts @integration`, async () => {
+      it(`name a sequenceLength with which ${name} fits its memory @integration`, async () => {
         const rows = [20, 20, 500, 600].map((length) => ({
           ...row(length),
           chosen: row(length).completion,
@@ -108,7 +108,7 @@ describe('the defaults of the programs for text', function () {
           return await buildTraining({ ...job, batchSize: 1, seed: 0, recycling: true, engine, budgetBytes: 2 << 20 });
         };
         const refusal = await build({}).then(() => 'not refused', String);
-        const [, length] = /set sequenceLength: (\d+), which cuts 2 rows/.exec(refusal) ?? assert.fail(refusal);
+        const [, length] = /lower sequenceLength to (\d+)/.exec(refusal) ?? assert.fail(refusal);
         await build({ sequenceLength: Number(length) });
         await assert.rejects(build({ sequenceLength: 2 * Number(length) }), /no plan fits/);
       });

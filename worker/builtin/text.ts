@@ -13,7 +13,7 @@ import type { KeptPlan, TextPlan } from '../data/plan/data-plan.ts';
 import type { TextFacts, TextSourceFacts } from '../data/plan/facts.ts';
 import { dividedAmong, divideTexts, type Part } from '../data/plan/parts.ts';
 import { pickRowLengths } from '../data/plan/row-lengths.ts';
-import { shorterLengthsOf, usualLengths } from '../data/plan/sample-shape.ts';
+import { usualLengths } from '../data/plan/sample-shape.ts';
 import type { Split } from '../data/plan/split.ts';
 import { contentDigestOf } from '../data/plan/trained-data.ts';
 import type { ScoredDataset } from '../data/results/row-result.ts';
@@ -133,7 +133,9 @@ export function textData<P extends Parameters>(program: TextProgram<P>) {
   async function shapeOf(parameters: P) {
     const plan = await data.planOf(parameters);
     const assumedLength = parameters.sequenceLength ?? Math.min(usualLengths.text, await contextOf(parameters));
-    return { sequenceLength: plan?.sequenceLength ?? assumedLength, maxDocuments: plan?.maxDocuments ?? undefined };
+    // A job that does not fit builds its model for shorter lengths than its plan has, to find one that does.
+    const sequenceLength = Math.min(plan?.sequenceLength ?? assumedLength, parameters.sequenceLength ?? Infinity);
+    return { sequenceLength, maxDocuments: plan?.maxDocuments ?? undefined };
   }
 
   return { ...data, locate, shapeOf };
@@ -240,14 +242,12 @@ async function describeText({ parameters, plan, sources, parts }: DividedText, s
       `training data: a sample holds at most ${formatCount(trainingDocuments, 'row')}, so that the job has enough steps`,
     );
   const data = sources.filter(({ isValidation }) => !isValidation);
-  const hasRows = task === undefined && data.some(({ corpus }) => corpus.formats.join() !== 'text');
   const corpora = corporaOf(sources);
   const isForEncoder = task !== undefined && !(await openScorer(parameters)).isDecoder;
   return {
     rowLengths: isForEncoder ? pickRowLengths(corpora, sequenceLength) : undefined,
     hasChats: data.some(({ corpus }) => usesChatTemplate(corpus)),
     plainSources: plainSourcesAmong(data),
-    shorterLengths: hasRows ? shorterLengthsOf(corpora, sequenceLength) : undefined,
   };
 }
 

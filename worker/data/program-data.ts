@@ -120,11 +120,10 @@ export class ProgramData implements DataSource {
     this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
     this.planned = (data as { planned?: PlannedData }).planned;
     this.text = this.planned?.text ?? { hasChats: scope.hasChats === true };
-    const { shorterLengths, rowLengths } = this.text;
+    const { rowLengths } = this.text;
     this.example = example && {
       ...example,
       ...exampleOf(example, this.#info),
-      ...(shorterLengths && { shorterLengths }),
       ...(rowLengths && { rowLengths }),
     };
     this.samples = datasetSize(data);

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
 import { withoutSeed } from '../engine/seeded-random.ts';
-import type { RowLengths, ShorterLength } from '../graph/example.ts';
+import type { RowLengths } from '../graph/example.ts';
 import { throttled } from '../io/progress.ts';
 import type { Length } from './epochs.ts';
 import { SkipBudget } from './sample-error.ts';
@@ -20,8 +20,6 @@ export interface DataSummary {
 export interface TrainingText {
   /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
   hasChats?: boolean;
-  /** Values below the `sequenceLength` of a built-in program, in ascending order. */
-  shorterLengths?: readonly ShorterLength[] | undefined;
   /** Set for the rows of a built-in program's encoder. */
   rowLengths?: RowLengths | undefined;
   /**

@@ -3,12 +3,6 @@ import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import type { Feed } from './graph.ts';
 import type { ModelMetadata } from './saved-model.ts';
 
-/** A lower `sequenceLength` for a built-in program, and the number of rows that it would cut. */
-export interface ShorterLength {
-  sequenceLength: number;
-  cutRows: number;
-}
-
 /** The lengths of some rows, picked at random, that a built-in program pads to `sequenceLength` for an encoder. */
 export interface RowLengths {
   lengths: readonly number[];
@@ -25,8 +19,6 @@ export interface Example extends Batch {
    */
   samples?: number;
   metadata?: ModelMetadata;
-  /** What the planner may advise if the job does not fit its memory, in ascending order. */
-  shorterLengths?: readonly ShorterLength[];
   /** Set if passes may pack the rows. */
   rowLengths?: RowLengths | undefined;
 }

@@ -2,8 +2,6 @@ import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import { minQuantizationSpeedup } from '../../communication/schedule/advice.ts';
 import { dequantizingKernels, isDequantizing } from '../../engine/quantized-matrix.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { formatCount } from '../../format.ts';
-import type { ShorterLength } from '../../graph/example.ts';
 import { type Candidate, canRun, updateSeconds } from '../budget/estimate.ts';
 import { maxAdvisedRanks, smallestWorldSize } from '../budget/fewest-ranks.ts';
 import { usesLastResorts } from '../budget/last-resorts.ts';
@@ -14,7 +12,7 @@ import { workingShards } from '../planned-sharding.ts';
 import type { Planner } from '../planner.ts';
 import type { Strategy } from '../strategy.ts';
 import { timeOfUpdate } from '../update-operations.ts';
-import { fitsUnpacked, longestSequence, sequenceLengthOf, withParameters } from './longest-sequence.ts';
+import { fitsUnpacked, longestSequence, sequenceLengthOf } from './longest-sequence.ts';
 import { plannerAtSize, sizeOf } from './other-sizes.ts';
 
 /* Estimates the memory and speed that a job would have with a different world size or other settings. */
@@ -168,8 +166,9 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
   const budgetBytes = machine.deviceBytes * Math.min(1, estimated.deviceBytes / deviceBytes);
   if (await fitsUnpacked(planner, estimated, budgetBytes))
     remedies.push({ advice: 'set packing: false', savedBytes: liveBytes });
-  const lengthAdvice = await shorterLengthAdvice(planner, estimated, budgetBytes);
-  if (lengthAdvice !== undefined) remedies.push({ advice: lengthAdvice, savedBytes: liveBytes });
+  const longest = await longestSequence(planner, estimated, budgetBytes);
+  if (longest !== undefined)
+    remedies.push({ advice: `lower sequenceLength to ${longest}, about the longest that fits`, savedBytes: liveBytes });
   else if (sequenceLengthOf(planner) !== undefined)
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
   const samples = builder.microBatchSizeOf(strategy);
@@ -181,35 +180,6 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     advice,
     savedBytes: deviceBytes - withAllocatorMargin(liveBytes - savedBytes, machine.device),
   }));
-}
-
-/** Names the longest `sequenceLength` that fits. Undefined if none is found. */
-async function shorterLengthAdvice(
-  planner: Planner,
-  estimated: Candidate,
-  budgetBytes: number,
-): Promise<string | undefined> {
-  const fitting = await longestFittingLength(planner, budgetBytes);
-  if (fitting !== undefined)
-    return `set sequenceLength: ${fitting.sequenceLength}, which cuts ${formatCount(fitting.cutRows, 'row')}`;
-  const longest = await longestSequence(planner, estimated, budgetBytes);
-  return longest === undefined ? undefined : `lower sequenceLength to ${longest}, about the longest that fits`;
-}
-
-/** Bisects the shorter lengths that a built-in program offers, and plans the job anew for each that it tries. */
-async function longestFittingLength(planner: Planner, budgetBytes: number): Promise<ShorterLength | undefined> {
-  const lengths = planner.request.example?.shorterLengths ?? [];
-  const fits = async ({ sequenceLength }: ShorterLength) => {
-    const shorter = await withParameters(planner, { sequenceLength });
-    return canRun(await shorter.search.choose(budgetBytes), { ...shorter.machine, deviceBytes: budgetBytes });
-  };
-  let fitting = -1;
-  for (let tooLong = lengths.length; tooLong - fitting > 1; ) {
-    const middle = Math.floor((fitting + tooLong) / 2);
-    if (await fits(lengths[middle]!)) fitting = middle;
-    else tooLong = middle;
-  }
-  return lengths[fitting];
 }
 
 async function microBatchAdvice({ request, traces, builder }: Planner, strategy: Strategy): Promise<string> {

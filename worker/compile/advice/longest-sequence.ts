@@ -1,3 +1,4 @@
+import { mayReturnNanWithMask } from '../../engine/attention-choice.ts';
 import { type Candidate, canRun } from '../budget/estimate.ts';
 import { withAllocatorMargin } from '../budget/peak.ts';
 import { clampedTo } from '../budget/techniques.ts';
@@ -5,8 +6,8 @@ import { queryBlockCountOf } from '../chunks/split-attention.ts';
 import { Planner } from '../planner.ts';
 import { stepWork } from '../step-work.ts';
 
-/** Each try traces the model again, which takes seconds. */
-const maxTries = 4;
+/** Each try traces the model again, which takes seconds. There are more tries while no length has fitted. */
+const maxTries = { usual: 4, withoutResult: 8 };
 /** The estimate aims at this share of the memory that the weights leave free, and accepts `closeShare`. */
 const targetShare = 0.96;
 const closeShare = 0.9;
@@ -20,7 +21,7 @@ export function sequenceLengthOf({ traces, request }: Planner): number | undefin
 }
 
 /** Traces the job with some of its parameters changed. */
-export async function withParameters({ request, target }: Planner, changes: object): Promise<Planner> {
+async function withParameters({ request, target }: Planner, changes: object): Promise<Planner> {
   const parameters = { ...(request.parameters as object), ...changes };
   const targets = await request.program.exampleTargets?.({ parameters, batchSize: request.batchSize });
   return await Planner.trace({ ...request, parameters, example: targets && { x: {}, ...targets } }, target);
@@ -65,7 +66,7 @@ export async function longestSequence(
   let last = { length: ownLength, share: shareOf(smallest) };
   let exponent = 1;
   let longest: number | undefined;
-  for (let tries = 0; tries < maxTries; tries++) {
+  for (let tries = 0; tries < (longest === undefined ? maxTries.withoutResult : maxTries.usual); tries++) {
     const length = roundDown(last.length * (targetShare / last.share) ** (1 / exponent));
     if (length < minLength || length >= ownLength || length === last.length) break;
     const estimate = await estimateAt(planner, length, smallest);
@@ -94,8 +95,9 @@ function estimateAlike({ search }: Planner, { strategy }: Candidate): Promise<Ca
   return search.estimate(clampedTo(search.spaceOf(strategy), strategy));
 }
 
-/** Keeps six significant bits, and a multiple of 8, so that the advice is a length that suits tensor cores. */
+/** Keeps six significant bits, and a multiple of 8, so that the advice is a length that suits tensor cores and cuDNN. */
 function roundDown(length: number): number {
   const unit = Math.max(8, 2 ** (Math.floor(Math.log2(length)) - 5));
-  return unit * Math.floor(length / unit);
+  const rounded = unit * Math.floor(length / unit);
+  return mayReturnNanWithMask(rounded) ? rounded - unit : rounded;
 }

@@ -1,5 +1,4 @@
 import { mayReturnNanWithMask } from '../../engine/attention-choice.ts';
-import type { ShorterLength } from '../../graph/example.ts';
 import type { Corpus } from '../corpus/corpus.ts';
 import { chooseMaxDocuments, chooseSequenceLength, countSamples, planPairs } from '../corpus/packing.ts';
 import { hasPairs, requestOf, rowLengthsOf } from '../corpus/samples.ts';
@@ -150,23 +149,6 @@ function longestToFit(
     losesSource ||= long.length > count / 2;
   }
   return longest > 0 && (longRows > outlierShare * rows || losesSource) ? longest : undefined;
-}
-
-/** Lists the powers of two, and the lengths halfway between them, that are below `sequenceLength` and leave a row. */
-export function shorterLengthsOf(corpora: readonly Corpus[], sequenceLength: number): ShorterLength[] {
-  // A dataset is refused if no row keeps a trained token, and both sides of a pair need one.
-  const minLengthOf = (corpus: Corpus) =>
-    (hasPairs(corpus) ? 2 : 1) * corpus.firstLabels.reduce((least, at) => Math.min(least, at), Infinity);
-  const minLength = Math.max(...corpora.map(minLengthOf));
-  const rowsOfLength = new Uint32Array(sequenceLength + 1);
-  for (const corpus of corpora)
-    for (const length of rowLengthsOf(corpus)) rowsOfLength[Math.min(length, sequenceLength)]!++;
-  const shorter: ShorterLength[] = [];
-  for (let power = 16; power < sequenceLength; power *= 2) {
-    for (const length of [power, 1.5 * power].filter((each) => each >= minLength && each < sequenceLength))
-      shorter.push({ sequenceLength: length, cutRows: rowsOfLength.subarray(length + 1).reduce((a, b) => a + b) });
-  }
-  return shorter.filter((each) => !mayReturnNanWithMask(each.sequenceLength));
 }
 
 /** A job with this many steps has enough to learn from, however tightly its rows are packed. */
