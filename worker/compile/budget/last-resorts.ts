@@ -56,8 +56,9 @@ async function searchFrom(
   budgetBytes: number,
 ): Promise<Candidate> {
   let best = await withFinestChunks(search, space, start);
-  for (const { name, value } of lastResortsOf('extreme')) {
-    if (best.deviceBytes <= budgetBytes || space[name].length === 1) continue;
+  for (const { name, last, value } of lastResortsOf('extreme')) {
+    const mayExceed = space[name].length > 1 && space[name].includes(last);
+    if (best.deviceBytes <= budgetBytes || !mayExceed) continue;
     const extreme = (await search.estimate({ ...best.strategy, [name]: value }))!;
     if (savesMemory(extreme, best)) best = await withFinestChunks(search, space, extreme.strategy);
   }
@@ -90,7 +91,7 @@ async function withBisected(
 export function usesLastResorts(strategy: Strategy): boolean {
   return dimensions.some((name) => {
     const { lastResort } = techniques[name];
-    if (lastResort?.kind === 'extreme') return strategy[name] > lastResort.value - 1;
+    if (lastResort?.kind === 'extreme') return strategy[name] > lastResort.last;
     return lastResort !== undefined && strategy[name] !== plainStrategy[name];
   });
 }

@@ -61,8 +61,8 @@ export interface Moves {
 export type LastResort =
   /** All fields of this kind take their next value together, for as long as that saves memory. */
   | { kind: 'together' }
-  /** The field takes a value beyond those of the ordinary search. */
-  | { kind: 'extreme'; value: number }
+  /** The field takes a `value` beyond the `last` one of the ordinary search. */
+  | { kind: 'extreme'; last: number; value: number }
   /**
    * The field takes its last value, and is bisected if that fits. That is tried for each value of `across`, after the
    * fields `adapts` have been searched again.
@@ -168,7 +168,7 @@ export const techniques: { readonly [Name in keyof Strategy]: Technique<Strategy
       return percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`;
     },
     moves: { direction: 1, lookahead: Infinity, needsSegments: true, stepsPerUnit: 8 },
-    lastResort: { kind: 'extreme', value: lastResortLevel },
+    lastResort: { kind: 'extreme', last: maxRecomputationLevel, value: lastResortLevel },
     isInterpolated: true,
   },
 
