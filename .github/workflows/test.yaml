@@ -33,6 +33,7 @@ jobs:
       - run: npm run check:scripts
       - run: npm run check:workflows
       - run: npm run check:docs
+      - run: npm run lines
   tier:
     strategy:
       fail-fast: false

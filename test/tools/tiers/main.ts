@@ -1,17 +1,30 @@
-/** Runs one test tier: `node test/tools/tiers/main.ts TIER [--parts=NAME,...] [MOCHA OPTION...]`. */
+/**
+ * Runs one test tier: `node test/tools/tiers/main.ts TIER [--parts=NAME,...] [--changed[=BASE]] [MOCHA OPTION...]`.
+ * `--changed` runs only the files that the changes since the branch left BASE can reach. The default is main.
+ */
 import { fileURLToPath } from 'node:url';
+import { changedTests } from './reach.ts';
 import { filesOf, partOf, type Tier, tiers } from './tiers.ts';
 
-const [name = '', ...mochaOptions] = process.argv.slice(2);
+const [name = '', ...options] = process.argv.slice(2);
 const tier = new Map<string, Tier>(Object.entries(tiers)).get(name);
 if (tier === undefined) {
   console.error(`unknown test tier "${name}"; use one of ${Object.keys(tiers).join(', ')}`);
   process.exit(2);
 }
 
-const parts = mochaOptions[0]?.startsWith('--parts=') ? mochaOptions.shift()?.split(/[=,]/).slice(1) : undefined;
-const files = filesOf(tier).filter((file) => parts?.includes(partOf(file) ?? '') ?? true);
-if (files.length === 0) throw new Error(`the tier ${name} has no files in the parts ${parts?.join()}`);
+const isOwn = (option: string) => /^--(parts=|changed(=|$))/.test(option);
+const mochaOptions = options.filter((option) => !isOwn(option));
+const ownOption = (flag: string) => options.findLast((option) => isOwn(option) && option.startsWith(flag));
+
+const parts = ownOption('--parts')?.split(/[=,]/).slice(1);
+const ofTier = filesOf(tier).filter((file) => parts?.includes(partOf(file) ?? '') ?? true);
+if (ofTier.length === 0) throw new Error(`the tier ${name} has no files in the parts ${parts?.join()}`);
+const [changed, base = 'main'] = ownOption('--changed')?.split('=') ?? [];
+const files = changed === undefined ? ofTier : changedTests(ofTier, base);
+if (changed !== undefined)
+  console.log(`the changes since ${base} reach ${files.length} of ${ofTier.length} test files`);
+if (files.length === 0) process.exit(0);
 const isParallel = tier.parallel || parts?.join() === 'parallel';
 
 // The tag @linux selects no tier. It marks tests of features that other platforms lack.
