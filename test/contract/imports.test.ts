@@ -29,7 +29,7 @@ const pure = [
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|saved-model|weight-names)\.ts$/,
   /^worker\/compile\/(budget|chunks|recomputation|rewrites|segments)\//,
-  /^worker\/compile\/(machine|plan-step|planned-sharding|plan-counts|plan-target|update-operations|optimizer\/optimizer-steps)\.ts$/,
+  /^worker\/compile\/(machine|strategy|plan-step|planned-sharding|plan-counts|plan-target|update-operations|optimizer\/optimizer-steps)\.ts$/,
   /^worker\/memory\/(best-fit|event|lifetimes|plan|explain|planned-reuse|profile)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,

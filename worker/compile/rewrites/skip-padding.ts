@@ -6,7 +6,6 @@ import { dependentsOf, type Graph, type Node, packingFeedOf, type ValueId } from
  * padding at its end. No row reads a result for that padding, and all its gradients are 0.
  */
 export function skipPadding(graph: Graph): Graph {
-  const packing = new Map(graph.feeds.flatMap(({ part, name, value }) => (part === 'packing' ? [[name, value]] : [])));
   const usedRows = packingFeedOf(graph, 'usedTokens');
   const sources = packingFeedOf(graph, 'sources');
   if (usedRows === undefined || sources === undefined) return graph;

@@ -19,7 +19,7 @@ import { openXlaEngine } from '../../../engine/xla/open.ts';
 import type { XlaOptions } from '../../../engine/xla/pjrt/client.ts';
 import { openPjrtClient } from '../../../engine/xla/pjrt/open.ts';
 import { captureDecoding, captureTraining } from '../../../graph/capture.ts';
-import { type Graph, inputsOf } from '../../../graph/graph.ts';
+import { batchFeeds, type Graph, inputsOf } from '../../../graph/graph.ts';
 import { runGraph } from '../../../graph/testing/run-graph.ts';
 import { defaultStorage } from '../../../io/storage/open-storage.ts';
 import type { TrainingProgram } from '../../../program/define.ts';
@@ -93,7 +93,7 @@ async function decode(training: CompiledTraining, state: TrainingState, tokens: 
 
   const weights = new Map(allTensors(state).map(({ name, data }) => [name, data]));
   const constants = graph.constants.map((each) => ({ ...each, data: weights.get(each.weight ?? '') ?? each.data }));
-  const numbered = { ...graph, constants, feeds: graph.feeds.map((feed, at) => ({ ...feed, name: String(at) })) };
+  const numbered = { ...graph, constants, feeds: batchFeeds(graph).map((feed, at) => ({ ...feed, name: String(at) })) };
   const variables = captured.variables.map(({ name }) => weights.get(name)!);
   const cached = cache.map((entry) => new Float32Array(elementsOf(entry.shape)));
   const rows = Array.from(tokens, (token, position) => {
