@@ -1,6 +1,6 @@
 /**
  * Decides what one job's plan believes about the jobs of other tenants. A namespace's admin can write any status, so
- * each claim counts only for a fixed time on the operator's clock. docs/guides/security.md lists these bounds.
+ * each claim counts only for a fixed time on the operator's clock. See docs/design/reconciliation-and-recovery.md.
  */
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import type { Pod } from '../kube/core.ts';

@@ -39,9 +39,11 @@ describe('README', () => {
     assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('deploy/examples/hugging-face/chat.yaml')]);
   });
 
-  it('links a guide to classifiers that shows its examples as they are', () => {
-    for (const file of ['tickets.yaml', 'rewards.yaml', 'embeddings.ts'])
-      assert.ok(read('docs/guides/classifiers.md').includes(read(`deploy/examples/hugging-face/${file}`)), file);
+  it('links a guide to classifiers that shows its example as it is', () => {
+    assert.deepEqual(
+      blocks(read('docs/guides/classifiers.md'), 'yaml')[0],
+      read('deploy/examples/hugging-face/tickets.yaml'),
+    );
   });
 
   it('links a guide that shows what hayate plan prints', async () => {

@@ -15,11 +15,26 @@ import { openChatTokenizer, openLanguageModel, textData, textParameters } from '
 
 const schema = textParameters.extend({
   ...sourceParameters(z.enum(textFormats)),
-  format: z.enum(textFormats).optional(),
-  sampleBy: z.enum(['line', 'document']).optional(),
-  chatTemplate: z.string().optional(),
-  assistantOnlyLoss: z.boolean().default(true),
-  packing: z.boolean().optional(),
+  format: z
+    .enum(textFormats)
+    .optional()
+    .describe('`messages`, `prompt-completion`, `alpaca` or `text`. A source can also set its own. Default: detected.'),
+  sampleBy: z
+    .enum(['line', 'document'])
+    .optional()
+    .describe('Whether a row is a `line` of a `.txt` file, or the whole `document`. Default: `line`.'),
+  chatTemplate: z
+    .string()
+    .optional()
+    .describe("A `.jinja` file or URL, or another model. Default: the model's own template."),
+  assistantOnlyLoss: z.boolean().default(true).describe("Trains only the assistant's turns of a chat."),
+  packing: z
+    .boolean()
+    .optional()
+    .describe(
+      'Puts several rows into a sample. Default: `true`, but if it is unset, a job with `epochs` and fewer than ' +
+        '100 steps may pack less tightly.',
+    ),
   ...completionParameters,
 });
 type Parameters = z.output<typeof schema>;

@@ -17,9 +17,18 @@ import { checkPrompts, completionParameters, completionsOf } from './sample-comp
 import { openChatTokenizer, openLanguageModel, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
-  chatTemplate: z.string().optional(),
-  attentionDropout: z.literal(0, 'must be 0, because DPO compares the model with its reference').default(0),
-  beta: z.number().positive().default(0.1),
+  learningRate: textParameters.shape.learningRate.describe(
+    'The peak of the schedule. Default: 0.000001, or 0.00001 with LoRA.',
+  ),
+  chatTemplate: z
+    .string()
+    .optional()
+    .describe("A `.jinja` file or URL, or another model. Default: the model's own template."),
+  attentionDropout: z
+    .literal(0, 'must be 0, because DPO compares the model with its reference')
+    .default(0)
+    .describe("Must be 0. The model's other dropout is off too, but unlike in TRL, `lora.dropout` applies."),
+  beta: z.number().positive().default(0.1).describe('How closely the model stays to its reference.'),
   ...completionParameters,
 });
 type Parameters = z.output<typeof schema>;

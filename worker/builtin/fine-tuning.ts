@@ -24,36 +24,62 @@ const configOverrides = z.preprocess(
 );
 
 export const fineTuningParameters = z.object({
-  model: z.string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder'),
-  revision: z.string().optional(),
-  config: configOverrides.optional(),
-  data: z.string('must be the location of the training data'),
-  validationData: z.string().optional(),
+  model: z
+    .string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder')
+    .describe('`owner/name` on the Hub, a folder, an `s3://` URL, or `job:NAME` for an earlier stage.'),
+  revision: z.string().optional().describe('A branch, tag or commit. Default: `main`.'),
+  config: configOverrides.optional().describe('Overrides of `config.json`.'),
+  data: z.string('must be the location of the training data').describe('The training data.'),
+  validationData: z
+    .string()
+    .optional()
+    .describe('The validation data, written like `data`. Default: a split of `data`.'),
   validationSplit: z
     .number()
     .min(0)
     .refine((size) => size < 1 || Number.isInteger(size), 'must be a fraction below 1, or a number of rows')
-    .optional(),
-  validationEverySteps: z.int().min(1).optional(),
-  validationEveryEpochs: z.int().min(1).optional(),
-  earlyStoppingPatience: z.int().min(1).optional(),
-  earlyStoppingThreshold: z.number().min(0).optional(),
-  maxSkippedSamples: z.int().min(0).default(0),
-  lora: loraConfig.optional(),
-  quantization: z.enum(quantizations).optional(),
-  attentionDropout: probability.default(0),
-  learningRate: z.number().positive().optional(),
-  lrSchedulerType: z.enum(['linear', 'cosine', 'cosine_with_min_lr', 'constant']).default('linear'),
+    .optional()
+    .describe('A fraction or a number of rows. 0 disables validation and completions. Default: 0.1.'),
+  validationEverySteps: z
+    .int()
+    .min(1)
+    .optional()
+    .describe('The steps between two validations, instead of `validationEveryEpochs`.'),
+  validationEveryEpochs: z.int().min(1).optional().describe('The epochs between two validations. Default: 1.'),
+  earlyStoppingPatience: z
+    .int()
+    .min(1)
+    .optional()
+    .describe('Stops the job after this many validations without a lower loss.'),
+  earlyStoppingThreshold: z
+    .number()
+    .min(0)
+    .optional()
+    .describe('For early stopping, the loss must fall by more than this. Default: 0.'),
+  maxSkippedSamples: z.int().min(0).default(0).describe('The corrupt samples that each rank may skip.'),
+  lora: loraConfig.optional().describe('Trains a LoRA adapter instead of all weights.'),
+  quantization: z.enum(quantizations).optional().describe('With `lora`: `fp8`, or `nf4` for QLoRA.'),
+  attentionDropout: probability.default(0).describe('Any other rate than 0 prevents fused attention.'),
+  learningRate: z
+    .number()
+    .positive()
+    .optional()
+    .describe('The peak of the schedule. Default: 0.00005, or 0.0005 with LoRA.'),
+  lrSchedulerType: z
+    .enum(['linear', 'cosine', 'cosine_with_min_lr', 'constant'])
+    .default('linear')
+    .describe('`linear`, `cosine`, `cosine_with_min_lr` or `constant`.'),
   lrSchedulerKwargs: z
     .object({ minLr: z.number().min(0).optional(), minLrRate: z.number().min(0).max(1).optional() })
-    .optional(),
-  warmupSteps: z.int().min(0).optional(),
-  warmupRatio: z.number().min(0).max(1).optional(),
-  adamBeta1: z.number().min(0).lt(1).optional(),
-  adamBeta2: z.number().min(0).lt(1).optional(),
-  adamEpsilon: z.number().positive().default(1e-8),
-  weightDecay: z.number().min(0).default(0),
-  maxGradNorm: z.number().min(0).default(1),
+    .optional()
+    .describe('For `cosine_with_min_lr`: `minLr`, or `minLrRate` as a share of the peak.'),
+  warmupSteps: z.int().min(0).optional().describe('The length of the warmup. Default: 0.'),
+  warmupRatio: z.number().min(0).max(1).optional().describe('The length of the warmup, as a share of all steps.'),
+  adamBeta1: z.number().min(0).lt(1).optional().describe("The decay rate of Adam's first moment. Default: 0.9."),
+  adamBeta2: z.number().min(0).lt(1).optional().describe("The decay rate of Adam's second moment. Default: 0.999."),
+  adamEpsilon: z.number().positive().default(1e-8).describe("Added to Adam's denominator."),
+  weightDecay: z.number().min(0).default(0).describe('Does not apply to biases and normalizations.'),
+  maxGradNorm: z.number().min(0).default(1).describe('Clips the global norm of the gradients. 0 disables clipping.'),
 });
 type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
 

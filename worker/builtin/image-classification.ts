@@ -35,13 +35,35 @@ const imageSource = z.union(
 );
 
 const schema = fineTuningParameters.extend({
-  data: imageSource,
-  validationData: imageSource.optional(),
-  imageColumn: z.string().optional(),
-  labelColumn: z.string().optional(),
-  classes: classesParameter,
-  numericLabels: numericLabelsSchema.optional(),
-  augment: z.boolean().optional(),
+  data: imageSource.describe(
+    'A folder with one subdirectory per class, Parquet files, or a dataset on the Hub with `path`, `subset` and ' +
+      '`split`.',
+  ),
+  validationData: imageSource.optional().describe('Like `data`.'),
+  imageColumn: z
+    .string()
+    .optional()
+    .describe('In Parquet, the column with the images. Default: the only column of images.'),
+  labelColumn: z
+    .string()
+    .optional()
+    .describe('In Parquet, the column with the class. Default: `label` or `labels`, or else the only ClassLabel.'),
+  classes: classesParameter.describe(
+    'The names of the classes. Default: from the data. A pretrained head that names all of them is kept.',
+  ),
+  numericLabels: numericLabelsSchema
+    .optional()
+    .describe(
+      '`names` or `indices`: what a label such as 1 is, if the classes are numbers too. Default: from the data ' +
+        'and the model.',
+    ),
+  augment: z
+    .boolean()
+    .optional()
+    .describe(
+      'Crops and flips the training images at random, which is wrong if a class depends on a side. Default: ' +
+        '`false`.',
+    ),
 });
 type Parameters = z.output<typeof schema>;
 type ImagePlan = CommonPlan & { task: Task };

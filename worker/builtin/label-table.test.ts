@@ -212,19 +212,6 @@ describe('the labels of text-classification', () => {
       }
     });
 
-  it('have the same table in the guide', () => {
-    const guide = readFileSync(new URL('../../docs/guides/classifiers.md', import.meta.url), 'utf8');
-    const table = /^\| if +\|.*\n.*\n((?:\|.*\n)+)/m.exec(guide)![1]!;
-    const firstCells = table
-      .trim()
-      .split('\n')
-      .map((line) => line.split('|')[1]!.trim());
-    assert.deepEqual(
-      firstCells,
-      labelRules.map(({ when }) => when),
-    );
-  });
-
   it('are standardized if a score exceeds 10, without a mean for a decoder, whose head has no bias', async () => {
     assert.equal((await taskOf([-9.5, 10], {})).scale, undefined);
     assert.deepEqual((await taskOf([100.5, 900.5], {})).scale, { means: [0], deviations: [400] });

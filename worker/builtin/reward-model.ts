@@ -9,9 +9,19 @@ import { checkCombinations, maxSkippedSamples, optimizer, validationSchedule } f
 import { openScorer, pairOptions, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
-  chatTemplate: z.string().optional(),
-  packing: z.boolean().optional(),
-  centerRewardsCoefficient: z.number().min(0).default(0),
+  learningRate: textParameters.shape.learningRate.describe(
+    'The peak of the schedule. Default: 0.0001, or 0.001 with LoRA.',
+  ),
+  chatTemplate: z
+    .string()
+    .optional()
+    .describe("A `.jinja` file or URL, or another model. Default: the model's own template."),
+  packing: z.boolean().optional().describe('Puts several pairs into a sample. Default: `true`.'),
+  centerRewardsCoefficient: z
+    .number()
+    .min(0)
+    .default(0)
+    .describe("The factor of a penalty on the square of the sum of a pair's rewards."),
 });
 type Parameters = z.output<typeof schema>;
 

@@ -10,8 +10,12 @@ import { openChatTokenizer, type TextParameters, type textData } from './text.ts
 /* The sample completions of `causal-lm` and `dpo`. */
 
 export const completionParameters = {
-  prompts: z.array(z.string().min(1)).max(16).optional(),
-  maxNewTokens: z.int().min(1).default(24),
+  prompts: z
+    .array(z.string().min(1))
+    .max(16)
+    .optional()
+    .describe('Up to 16 prompts that the job completes. `[]` disables completions. Default: three from the data.'),
+  maxNewTokens: z.int().min(1).default(24).describe('The longest completion, in tokens.'),
 };
 type Parameters = TextParameters & z.output<z.ZodObject<typeof completionParameters>>;
 type Data<P extends Parameters> = Pick<ReturnType<typeof textData<P>>, 'planOf' | 'locate'>;

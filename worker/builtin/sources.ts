@@ -16,16 +16,23 @@ const columnName = z.union([z.string().min(1), z.literal(false)], "must be a col
 
 export const source = z.strictObject(
   {
-    path: z.string('must be the location of the data'),
-    subset: hubFolder.optional(),
-    split: hubFolder.optional(),
+    path: z
+      .string('must be the location of the data')
+      .describe('A file, glob, folder or URL. With `subset` or `split`, a dataset on the Hub.'),
+    subset: hubFolder.optional().describe('The subset of a dataset on the Hub. Default: `default`.'),
+    split: hubFolder.optional().describe('The split of a dataset on the Hub. Default: `train`.'),
     columns: z
       .partialRecord(z.enum(standardColumns), columnName, {
         error: `must give the file's name for some of ${standardColumns.join(', ')}`,
       })
-      .optional(),
-    maxRows: z.int().min(1).optional(),
-    weight: z.number().positive().optional(),
+      .optional()
+      .describe('Maps a standard column, such as `instruction`, to its name in the files. `false` ignores the column.'),
+    maxRows: z.int().min(1).optional().describe('Reads only the first rows.'),
+    weight: z
+      .number()
+      .positive()
+      .optional()
+      .describe("The source's share of the samples. Set it for all sources or for none."),
   },
   'must be a location, or have path and any of subset, split, format, columns, maxRows and weight',
 );
@@ -44,7 +51,11 @@ export function sourceParameters<Format extends z.ZodType<Source['format']>>(for
       error: 'with subset or split, path must be OWNER/NAME on the Hugging Face Hub',
     });
   const expand = (given: unknown) => [given].flat().map((each) => (typeof each === 'string' ? { path: each } : each));
-  return { data: z.preprocess(expand, list), validationData: z.preprocess(expand, list).optional() };
+  const sources = z.preprocess(expand, list);
+  return {
+    data: sources.describe(`A location, a source, or a list of up to ${maxSources} of them.`),
+    validationData: sources.optional().describe('Like `data`.'),
+  };
 }
 
 /**

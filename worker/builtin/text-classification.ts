@@ -22,16 +22,39 @@ import {
 import { openScorer, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
-  textColumn: z.string('must name one column; the second text of a pair is textPairColumn').default('text'),
-  textPairColumn: z.union([z.string().min(1), z.literal(false)], "must be a column's name, or false").optional(),
+  textColumn: z
+    .string('must name one column; the second text of a pair is textPairColumn')
+    .default('text')
+    .describe('The column with the text.'),
+  textPairColumn: z
+    .union([z.string().min(1), z.literal(false)], "must be a column's name, or false")
+    .optional()
+    .describe('The column with the second text, or `false`. One source can set `columns: { text_pair: NAME }`.'),
   labelColumn: z
     .string('must name one column; if each label has a column, join such columns into one of lists')
-    .default('label'),
-  classes: classesParameter,
-  numericLabels: numericLabelsSchema.optional(),
-  problemType: z.enum(problemTypes).optional(),
-  listFormat: z.enum(listFormats).optional(),
-  packing: z.boolean().optional(),
+    .default('label')
+    .describe('The column with the class, the list or the score. A class is a name from `classes`, or its index.'),
+  classes: classesParameter.describe(
+    'The names of the classes, or of the numbers in each list. Default: from the data.',
+  ),
+  numericLabels: numericLabelsSchema
+    .optional()
+    .describe(
+      '`names` or `indices`: what a label such as 1 is, if the classes are numbers too. Default: from the data ' +
+        'and the model.',
+    ),
+  problemType: z
+    .enum(problemTypes)
+    .optional()
+    .describe('`single_label_classification`, `multi_label_classification` or `regression`. Default: from the data.'),
+  listFormat: z
+    .enum(listFormats)
+    .optional()
+    .describe(
+      '`multi-hot` if a list has a 0 or 1 for each class, and `indices` if it has the numbers of its classes. ' +
+        'Default: from the data.',
+    ),
+  packing: z.boolean().optional().describe("Puts several rows into a decoder's sample. Default: `true`."),
 });
 type Parameters = z.output<typeof schema>;
 

@@ -32,9 +32,20 @@ import { describeSource, locationOf, type Source, sourceParameters } from './sou
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
-  sequenceLength: z.int().min(2).optional(),
-  routerAuxLossCoef: z.number().min(0).optional(),
-  addedTokens: z.array(z.string().min(1)).max(4096).optional(),
+  sequenceLength: z
+    .int()
+    .min(2)
+    .optional()
+    .describe(
+      'The tokens of a sample. Default: from the data, or 1,024 for `hayate validate` and `hayate plan` if the ' +
+        'data is not on your machine.',
+    ),
+  routerAuxLossCoef: z.number().min(0).optional().describe('The factor of the load-balancing loss.'),
+  addedTokens: z
+    .array(z.string().min(1))
+    .max(4096)
+    .optional()
+    .describe('Up to 4,096 tokens to add to the tokenizer, and to train.'),
 });
 type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData'> & {
   data: Source[];

@@ -14,7 +14,7 @@ import { type Counters, countersOf } from './state.ts';
  *
  * A change is refused if the result would be wrong whatever the user intended. A change that users make on purpose,
  * such as more data, only causes a warning. Datasets are compared by a fingerprint, because hashing all the data would
- * read terabytes on every restart. See "What may change on resume" in docs/reference/failures.md.
+ * read terabytes on every restart. See docs/reference/resuming.md.
  */
 
 interface Rule {
@@ -391,7 +391,7 @@ interface Placement {
 
 /**
  * Spreads the rest of the learning rate decay over the remaining updates, if the old and the new schedule both decay
- * until the job's end. See "The learning rate of a resumed job" in docs/guides/jobs.md.
+ * until the job's end. See "The place in the decay" in docs/design/state-and-checkpoints.md.
  */
 function continueDecay(before: JobIdentity, now: JobIdentity, state: Counters): Decay {
   const { step, decayShift = 0 } = state;

@@ -1,77 +1,9 @@
 import type { exitCodes, FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { StartupPlan } from '@hayate/crds/worker-report.ts';
-
-/** The reasons that a worker reports in `status.failures`. Each needs an entry in docs/guides/runbook.md. */
-export const failureReasons = [
-  // The program
-  'ModuleMissing',
-  'ModuleFailed',
-  'NotAProgram',
-  'Threw',
-  'Uncaught',
-  'Exited',
-  'BadParameters',
-  'BadOptimizer',
-  'BadWeights',
-  'ModelFailed',
-  'DataDependent',
-  'NoGradient',
-  'Unsupported',
-  'NeedsXla',
-  'KernelMissing',
-  'KernelFailed',
-  // Data
-  'BadOption',
-  'ReadFailed',
-  'BadData',
-  'BadBatch',
-  'DataThrew',
-  'ServiceUnavailable',
-  // Settings and resources
-  'BadConfiguration',
-  'UnevenBatch',
-  'MemoryBudget',
-  'HeapOutOfMemory',
-  'TooFewGpus',
-  'PortInUse',
-  'InvalidCredentials',
-  // Checkpoints
-  'DiskFull',
-  'CredentialsRefused',
-  'VolumeUnusable',
-  'StorageNotShared',
-  'NothingToResume',
-  'NothingToTrain',
-  'CheckpointBeyondEnd',
-  'ExportFailed',
-  'FrozenWeightsLost',
-  'CheckpointFormatUnsupported',
-  'ProgramChanged',
-  'ModelChanged',
-  'OptimizerChanged',
-  'BaseModelChanged',
-  'TokenizerChanged',
-  'LabelsChanged',
-  'SamplesChanged',
-  // The network and other ranks
-  'TransportMissing',
-  'RdmaUnavailable',
-  'MemlockTooLow',
-  'NcclPluginMissing',
-  'LinkDown',
-  'CorruptFrame',
-  'StateCorrupt',
-  'PeerReplaced',
-  'PeerTerminated',
-  // The worker itself
-  'Crashed',
-  'StartError',
-  'Unexpected',
-  'Finished',
-] as const;
+import type { SpecificReason } from './reasons.ts';
 
 /** If nothing more specific is known, the reason repeats the class. */
-export type FailureReason = (typeof failureReasons)[number] | Capitalize<FailureClass>;
+export type FailureReason = SpecificReason | Capitalize<FailureClass>;
 
 /** Converts an error's code, such as `badBatch`, to its reason. */
 export function reasonOf(code: Uncapitalize<FailureReason>): FailureReason {

@@ -7,6 +7,8 @@ import { jobMetrics } from '@hayate/operator/trainingjob/metrics.ts';
 import { createMetrics, type MetricsSource } from '@hayate/worker/rank/telemetry/metrics.ts';
 import { type Declaration, exportsOf, referencesOf } from './api-exports.ts';
 import { code, fenced, prose, table } from './markdown.ts';
+import { parameterSections } from './parameters.ts';
+import { reasonSections } from './reasons.ts';
 import { notation, type Schema, schemaSections } from './schema-reference.ts';
 
 const helpOption = /(?:^Options:\n)? +-h, --help .*\n?/m;
@@ -26,6 +28,8 @@ export function referencePages(helmValues: Schema): Record<string, string> {
       'Each command prints this text with `--help`.',
       ...helpTexts().flatMap(([name, help]) => [`## hayate ${name}`, fenced('text', help.replace(helpOption, ''))]),
     ],
+    'fine-tuning': ['# Fine-tuning parameters', ...parameterSections()],
+    reasons: ['# Reasons and their remedies', ...reasonSections()],
     metrics: ['# Metrics', ...metricsSections()],
     'program-api': ['# Program API', ...apiSections(path.resolve(import.meta.dirname, '../../../worker/api.ts'))],
   };

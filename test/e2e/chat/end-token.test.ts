@@ -281,7 +281,7 @@ describe('an end token that is new to the model', function () {
   });
 
   it("stops an unmerged adapter in PEFT, with the guide's line @e2e @slow", async () => {
-    const guide = readFileSync(path.join(root, 'docs/guides/hugging-face.md'), 'utf8');
+    const guide = readFileSync(path.join(root, 'docs/reference/exports.md'), 'utf8');
     const [, repair] = /`(model\.get_base_model\(\)\.generation_config = .*?)`/.exec(guide)!;
     const model = baseModel('qwen3');
     const adapter = await exported({ model, ...parse(line) });

@@ -65,7 +65,7 @@ interface Facts extends ReadingRequest {
 type Refusal = [problem: string, advice: string];
 
 interface Rule {
-  /** The words of docs/guides/classifiers.md, which prints this table. */
+  /** The condition in words, by which the tests name the rule. */
   when: string;
   /** Returns a falsy value if the rule does not apply. */
   read: (facts: Facts) => Problem | Refusal | false | undefined;
