@@ -1,6 +1,7 @@
 /* What workers report to the operator and the CLI, and the words in which users see it. */
 import { z } from 'zod';
 import { allReduceOrder } from './communication.ts';
+import { stepTime } from './step-time.ts';
 import { reportedWarnings } from './warnings.ts';
 
 const validation = z.object({
@@ -251,7 +252,9 @@ export const scheduleComparison = z.object({
   /** Unset for a sharded job, which has only one order. */
   fifoSeconds: z.number().optional(),
   withoutOverlapSeconds: z.number(),
-  /** Set if both orders take the same time. */
+  /** The step without any communication. Unset in what Hayate 0.9 and older have stored. */
+  computeSeconds: z.number().optional(),
+  /** Set if the job has two orders, and both take the same time. */
   whyOrderGainsNothing: z.string().optional(),
   /** The times from the job's trial of both orders. Unlike the fields above, they are not predicted. */
   measured: z.object({ prioritySeconds: z.number(), fifoSeconds: z.number() }).optional(),
@@ -267,6 +270,23 @@ export const recyclingComparison = z.object({
 });
 export type RecyclingComparison = z.output<typeof recyclingComparison>;
 
+/** How the plan of a job meets its memory budget. */
+export const memoryPlan = z.object({
+  /** The most that a rank may allocate. Unset on CPUs without `memory.budget`. */
+  budgetBytes: z.number().optional(),
+  /** For example `Full sharding, recompute 38 % of the forward pass`. */
+  techniques: z.string(),
+  /** The predicted time of a step, divided by that of the fastest plan without a budget. */
+  slowdown: z.number(),
+  /** The job's `memory.recycling`. */
+  recycles: z.boolean(),
+});
+export type MemoryPlan = z.output<typeof memoryPlan>;
+
+/** What the last validation has scored. A built-in program knows its rows, of which a sample may pack several. */
+export const validationSize = z.object({ count: z.int(), unit: z.enum(['row', 'sample']) });
+export type ValidationSize = z.output<typeof validationSize>;
+
 /**
  * When a rank finishes, it writes this report to `reports/<rank>.json` in its working directory. The CLI builds its
  * final summary from these files.
@@ -281,6 +301,8 @@ export const finalReport = z.object({
   data,
   loss: z.number().optional(),
   ...validations,
+  /** Only on rank 0. */
+  validationSize: validationSize.optional(),
   mlflowRun: z.string().optional(),
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
@@ -305,6 +327,7 @@ export const finalReport = z.object({
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
+  stepTime: stepTime.optional(),
   /** Tokens per step across all ranks, including padding tokens. */
   tokensPerStep: z.number().optional(),
   warnings: reportedWarnings.optional(),
@@ -330,6 +353,8 @@ export const finalReport = z.object({
   memory: z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
+    /** Only on rank 0. */
+    plan: memoryPlan.optional(),
     /** Only on rank 0, and not with the shardings `Hybrid` and `Full`. */
     ...recyclingComparison.partial().shape,
     /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */

@@ -17,7 +17,7 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|depends-on|elastic|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-report|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|hang-limit|scheduling|size-limits|pod-template|pod-resources|quantity|quotation|recovery|version|waiting|warnings)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|depends-on|elastic|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-report|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|hang-limit|scheduling|size-limits|pod-template|pod-resources|quantity|quotation|recovery|step-time|version|waiting|warnings)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|lost-nodes|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|volumes|yielding))\.ts$/,

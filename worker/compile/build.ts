@@ -3,7 +3,7 @@ import { quantizationBits } from '@hayate/crds/communication.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
+import type { MemoryPlan, RecyclingComparison } from '@hayate/crds/worker-report.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { Doublings } from '../communication/schedule/advice.ts';
 import { orderObstacle } from '../communication/schedule/comparison.ts';
@@ -27,7 +27,7 @@ import { expectedDoublings } from './advice/other-sizes.ts';
 import { compareRecycling } from './advice/recycling.ts';
 import { expectedBaseWeights } from './base-weights.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
-import { choosePlan } from './choose-plan.ts';
+import { choosePlan, memoryPlanOf } from './choose-plan.ts';
 import { describeExpertFallback, ExpertKernelsFailure, expertKernelsOf } from './expert-fallback.ts';
 import { describeFp8 } from './fp8-notes.ts';
 import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
@@ -62,7 +62,7 @@ export interface BuildRequest extends PlannerOptions {
   rank?: number;
   /** Caches the chosen plan, so that other ranks and restarts need not search for it. See `choosePlan`. */
   planCache?: ExecutableStore;
-  /** Whether to estimate the peak memory with and without recycling, for the job's reports. */
+  /** Whether to describe the plan for the job's reports, and to estimate its peak with and without recycling. */
   comparesRecycling?: boolean;
   /** Called once the model is traced, before the much slower planning and compiling. */
   onTraced?: ((traced: TracedTraining) => void) | undefined;
@@ -137,6 +137,8 @@ export interface CompiledTraining {
   orderObstacle: string | undefined;
   /** Set if the request has `comparesRecycling`, and the comparison applies to the plan. */
   recyclingComparison: RecyclingComparison | undefined;
+  /** Set if the request has `comparesRecycling`. */
+  memoryPlan: MemoryPlan | undefined;
   canDouble: Doublings;
   machine: Machine;
   /** A breakdown of the GPU's memory. Set if the plan allocates from a GPU memory pool. */
@@ -196,6 +198,7 @@ export async function planTraining(
     evaluation,
     segmentNotes,
     searchNote,
+    tradeOff: _tradeOff,
     isStored,
     peakBytes: _,
     computations: _compiled,
@@ -219,6 +222,7 @@ export async function planTraining(
     machine,
     orderObstacle: obstacle,
     recyclingComparison: request.comparesRecycling ? await compareRecycling(planner, planned.strategy) : undefined,
+    memoryPlan: request.comparesRecycling ? await memoryPlanOf(planner, chosen) : undefined,
     canDouble: expectedDoublings(planner),
     memoryAccount: poolBytes === undefined ? undefined : memoryAccountOf(planner, chosen, poolBytes),
     optimizer,
@@ -316,6 +320,7 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     operations: training.update.operations,
     orderObstacle: training.orderObstacle,
     recyclingComparison: training.recyclingComparison,
+    memoryPlan: training.memoryPlan,
     canDouble: training.canDouble,
     plannedBitsPerSecond: choosesSharding ? training.machine.link.bitsPerSecond : undefined,
     layerGradients: layerGradientsOf(graph),

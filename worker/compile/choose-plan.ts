@@ -1,14 +1,16 @@
 import { createHash } from 'node:crypto';
 import { version } from '@hayate/crds/version.ts';
+import type { MemoryPlan } from '@hayate/crds/worker-report.ts';
 import type { Computation } from '../engine/computation.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
 import { isConvolution } from '../graph/kernel-kinds.ts';
 import { explainRefusal } from './advice/alternatives.ts';
-import { type Candidate, canRun } from './budget/estimate.ts';
+import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
 import { fitsPoolSafely, requestsOf } from './budget/fragmentation.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
+import { describeCandidate } from './budget/techniques.ts';
 import type { CompiledPlan } from './plan-builder.ts';
 import { largestAutotuningBytes } from './plan-target.ts';
 import type { Planner } from './planner.ts';
@@ -25,7 +27,12 @@ interface Choice {
   autotuningBytes: number;
   /** If the fastest plan was not chosen, a message that tells the user why, and how much slower this plan is. */
   searchNote?: string | undefined;
+  /** What the reports say about the choice. Unset if there was only one strategy. */
+  tradeOff?: Pick<MemoryPlan, 'techniques' | 'slowdown'>;
 }
+
+/** Increase this when {@link Choice} changes, so that a cache's older choices are not read. */
+const choiceFormat = 2;
 
 interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
   /** The size of the GPU memory pool, if a pool was reserved for the plan. */
@@ -75,6 +82,18 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
+}
+
+/** Describes a chosen plan for the job's reports. */
+export async function memoryPlanOf({ search, machine, request }: Planner, chosen: ChosenPlan): Promise<MemoryPlan> {
+  const { deviceBytes } = machine;
+  const techniques = chosen.tradeOff?.techniques ?? describeCandidate((await search.estimate(chosen.strategy))!);
+  return {
+    ...(deviceBytes < Infinity && { budgetBytes: deviceBytes }),
+    techniques,
+    slowdown: chosen.tradeOff?.slowdown ?? 1,
+    recycles: request.recycling ?? true,
+  };
 }
 
 /** Returns the size of the reserved pool, or undefined on a CPU. */
@@ -135,6 +154,7 @@ async function searchAndCompile(
     strategy: chosen.strategy,
     reservedForBytes: estimatedBytes,
     autotuningBytes,
+    tradeOff: { techniques: describeCandidate(chosen), slowdown: updateSeconds(chosen) / updateSeconds(fastest) },
     searchNote:
       chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
   };
@@ -159,6 +179,6 @@ function keyOf({ request, traces, machine, target, search }: Planner): string {
   const { signatures, optimizer, evaluation } = traces;
   const program = { signatures, optimizer, metrics: evaluation?.metrics };
   return createHash('sha256')
-    .update(JSON.stringify({ version, program, machine, options, spaces: search.spaces }))
+    .update(JSON.stringify({ version, choiceFormat, program, machine, options, spaces: search.spaces }))
     .digest('hex');
 }

@@ -337,8 +337,8 @@ describe('Planner', function () {
     });
   });
 
-  it('suggests LoRA if the weights and optimizer state alone exceed the budget', async () => {
-    await assert.rejects(plan({ budgetBytes: 2 ** 22 }), /, or train fewer weights with LoRA$/);
+  it('does not suggest LoRA for a model without pretrained weights', async () => {
+    await assert.rejects(plan({ budgetBytes: 2 ** 22 }), /no plan fits(?!.*LoRA)/);
   });
 
   it('names only the changes that would make a language model fit', async () => {

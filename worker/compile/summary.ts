@@ -1,5 +1,5 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
-import type { RecyclingComparison } from '@hayate/crds/worker-report.ts';
+import type { MemoryPlan, RecyclingComparison } from '@hayate/crds/worker-report.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Doublings } from '../communication/schedule/advice.ts';
@@ -51,6 +51,8 @@ export interface BuildSummary {
   orderObstacle?: string | undefined;
   /** Only on rank 0, which writes the reports. */
   recyclingComparison?: RecyclingComparison | undefined;
+  /** Only on rank 0, which writes the reports. */
+  memoryPlan?: MemoryPlan | undefined;
   /** The larger sizes that advice may mention. */
   canDouble?: Doublings;
   /**

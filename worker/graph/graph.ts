@@ -29,6 +29,8 @@ export interface Node extends KernelCall {
   /** The node's layer. Layers are numbered from 1, in the order in which the forward pass first uses them. */
   layer: number;
   role: Role;
+  /** Set for a `backward` segment that also has a part of the forward pass, or that belongs to the update. */
+  work?: 'forward+backward' | 'update';
   /** True if the node is part of a loss, a regularizer or a metric, including their gradients. */
   isLoss?: boolean;
   /** The index of the node's chunk, if it is part of a chunked loss. See compile/rewrites/chunk-loss.ts. */

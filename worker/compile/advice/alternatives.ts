@@ -145,8 +145,11 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
 
   const remedies: Remedy[] = [];
   if (trained > frozen && !isQuantized) {
-    remedies.push({ advice: 'train fewer weights with LoRA', savedBytes: savedByFreezing(frozenBytes) });
-    if (canQuantize)
+    // LoRA would freeze random weights.
+    const isPretrained = described.model.pretrained?.source !== undefined;
+    if (isPretrained)
+      remedies.push({ advice: 'train fewer weights with LoRA', savedBytes: savedByFreezing(frozenBytes) });
+    if (isPretrained && canQuantize)
       remedies.push({ advice: 'use LoRA with quantization: nf4', savedBytes: savedByFreezing(nf4Bytes) });
   } else if (canQuantize) {
     remedies.push({ advice: 'set quantization: nf4', savedBytes: ((frozenBytes - nf4Bytes) * frozen) / shards });

@@ -1,6 +1,6 @@
 import type { Computation } from '../../engine/computation.ts';
 import { type EngineSettings, segmentKernel } from '../../engine/engine.ts';
-import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
+import { type Graph, inputsOf, type Node, type ValueId, type Variable } from '../../graph/graph.ts';
 import { cpuSlowdown, type Partition, partition, repeatedSegmentCount, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
 import { chunkRows, rowCountOf } from '../chunks/chunk-rows.ts';
@@ -205,7 +205,9 @@ export class Outliner {
       uploads.push(...keys.map((value) => ({ kind: 'randomKeys', randomInputs, value }) as const));
       const outputs = [...segment.saved.keys()].filter((id) => needed.has(id));
       const role = at < this.middle || this.source.loss === undefined ? 'forward' : 'backward';
-      const run = this.addNode(segment, { role, layer: this.#firstLayer(at) }, outputs, keys);
+      const hasBothPasses = role === 'backward' && at === this.middle;
+      const work = hasBothPasses && { work: 'forward+backward' as const };
+      const run = this.addNode(segment, { role, layer: this.#firstLayer(at), ...work }, outputs, keys);
       this.work[run.node] = [...this.work[run.node]!, ...this.#segmentWork[at]!];
       return run;
     });
@@ -241,7 +243,7 @@ export class Outliner {
 
   addNode(
     segment: SegmentBuilder,
-    place: { role: Role; layer: number },
+    place: Pick<Node, 'role' | 'layer' | 'work'>,
     outputs: readonly ValueId[] = [],
     keys: readonly ValueId[] = [],
   ): Extract<Action, { kind: 'run' }> {

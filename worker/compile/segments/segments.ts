@@ -237,7 +237,7 @@ function clearSums(outliner: Outliner): Action {
   const segment = new SegmentBuilder(outliner.step);
   for (const { kind, value, shape } of outliner.source.variables)
     if (kind === 'accumulated') segment.assign(value, fill(segment, shape, 0));
-  return outliner.addNode(segment, { role: 'backward', layer: 1 });
+  return outliner.addNode(segment, { role: 'backward', layer: 1, work: 'update' });
 }
 
 /** Updates the weights of a single rank from its accumulators. */
@@ -251,7 +251,7 @@ function updateFromSums(outliner: Outliner, updates: WeightUpdates): Action {
   ]);
   updates.apply(segment, gradients, 1);
   // The role `update` would defer the segment to the next step.
-  return outliner.addNode(segment, { role: 'backward', layer: 1 });
+  return outliner.addNode(segment, { role: 'backward', layer: 1, work: 'update' });
 }
 
 /** Updates each variable in the last segment that uses it. */

@@ -44,6 +44,8 @@ interface Pass {
 }
 
 export class Evaluator {
+  /** The samples of this rank in the latest evaluation. */
+  samples = 0;
   readonly #options: EvaluatorOptions;
   readonly #planned: Map<number, EvaluationPlan>;
   /** The pass opened by `begin`, with its first batch already read. */
@@ -78,7 +80,7 @@ export class Evaluator {
     const totals = new Map<string, MetricSum>();
     let opened: Opened | undefined;
     let reporting: Promise<void> | undefined;
-    let count = 0;
+    this.samples = 0;
     let isLong = false;
     try {
       for (let { next } = pass; next.done !== true; next = await pass.chunks.next()) {
@@ -109,11 +111,11 @@ export class Evaluator {
           reporting = training.data.rowResults?.(results).then(onRows);
           reporting?.catch(() => {});
         }
-        count += samples;
+        this.samples += samples;
         if (!isLong && clock() - startedMs > longMs) {
           isLong = true;
           warn(
-            `validation is still running after ${count} samples and ${longMs / 1000} s; validation.data must be finite`,
+            `validation is still running after ${this.samples} samples and ${longMs / 1000} s; validation.data must be finite`,
           );
         }
         await turn(); // lets the main thread's messages arrive
