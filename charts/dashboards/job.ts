@@ -11,6 +11,16 @@ const selector = 'namespace="$namespace", job_name="$job"';
 const perStep = (part: string) =>
   `sum(rate(${part}_sum{${selector}}[$__rate_interval])) / (sum(rate(hayate_step_seconds_count{${selector}}[$__rate_interval])) > 0)`;
 
+/** Like {@link perStep}, for a counter of rank 0. The summary and the report of a job show that rank too. */
+const ofRank0 = (counter: string, sum = 'sum') =>
+  `${sum}(rate(${counter}{${selector}, rank="0"}[$__rate_interval])) / on () group_left () (sum(rate(hayate_step_seconds_count{${selector}, rank="0"}[$__rate_interval])) > 0)`;
+
+const dataWait = ofRank0('hayate_data_wait_seconds_sum');
+const exposed = ofRank0('hayate_exposed_communication_seconds_sum');
+const otherWork = [ofRank0('hayate_step_seconds_sum'), dataWait, exposed, ofRank0('hayate_compute_seconds_total')].join(
+  ' - ',
+);
+
 const stepsLeft = `max(hayate_job_steps{${selector}} - hayate_job_step)`;
 
 const failures = new AnnotationQueryBuilder()
@@ -126,13 +136,21 @@ function speed() {
     timeSeriesPanel({
       title: 'Step time',
       description:
-        'Mean across workers. Data wait is time in which the device is idle without a batch, and should be near 0. Exposed communication is time in which the device is idle because it waits for other ranks. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
+        'The parts of a step on rank 0. The backward pass includes recomputation. XLA compiles parts joined by + as one. Data wait is time in which the device is idle without a batch, and should be near 0. Exposed communication is time in which the device is idle because it waits for other ranks. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
       queries: {
-        compute: `${perStep('hayate_step_seconds')} - ${perStep('hayate_data_wait_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
-        'data wait': perStep('hayate_data_wait_seconds'),
-        'exposed communication': perStep('hayate_exposed_communication_seconds'),
+        '{{part}}': ofRank0('hayate_compute_seconds_total', 'sum by (part) '),
+        'data wait': dataWait,
+        'exposed communication': exposed,
+        other: `clamp_min(${otherWork}, 0)`,
       },
-      colors: { compute: 'blue', 'data wait': 'purple', 'exposed communication': 'orange' },
+      colors: {
+        forward: 'blue',
+        backward: 'green',
+        update: 'yellow',
+        'data wait': 'purple',
+        'exposed communication': 'orange',
+        other: 'red',
+      },
       unit: 's',
       stacked: true,
       width: 12,
@@ -193,7 +211,7 @@ function efficiency() {
       width: 6,
     }),
     statPanel({
-      title: 'Tokens per second',
+      title: 'Tokens/s with padding',
       description: 'Throughput of all workers combined, including padding tokens.',
       queries: { 'tokens/s': `sum(rate(hayate_tokens_total{${selector}}[$__rate_interval]))` },
       unit: 'short',

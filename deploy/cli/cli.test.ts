@@ -110,7 +110,7 @@ describe('hayate @integration', () => {
     assert.equal(both.status, 0, both.out + both.err);
     assert.match(
       both.out,
-      /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: starting/,
+      /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: training on/,
     );
     assert.doesNotMatch(both.out, /not found/);
     assert.match(both.out, /\nThe jobs.*\n +job\b.*\n +first\b.*\n +second\b.*\n$/);
@@ -290,6 +290,19 @@ describe('hayate @integration', () => {
     const [own = {}, larger = {}] = worlds;
     assert.ok(Math.abs(own['computeSeconds']! - 0.02) < 1e-4, out);
     assert.ok(larger['exposedSeconds']! > own['exposedSeconds']!, out);
+  });
+
+  it('gives each world size the time of the same manifest with that many workers', async () => {
+    const file = manifest('small', 'steps');
+    type Planned = { cost: object; worlds: { cost: object }[] };
+    const planned = async (...options: string[]) =>
+      JSON.parse((await run('plan', file, '--json', ...options)).out) as Planned;
+    const own = await planned('--world-size', '2,8');
+    const larger = await planned('--set', 'workers.replicas=8');
+    assert.deepEqual(
+      own.worlds.map(({ cost }) => cost),
+      [own.cost, larger.cost],
+    );
   });
 
   it('reports the error and the manifest if a program cannot be planned', async () => {

@@ -4,13 +4,13 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { version } from '@hayate/crds/version.ts';
 import { gpuModels } from '@hayate/worker/engine/gpu-models.ts';
+import { maxWorldSize } from './format.ts';
 import type { Terminal } from './output.ts';
 import { type Override, parseOverride, parseValue } from './overrides.ts';
 
 export const defaultDirectory = '.hayate';
 /** The port is fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
 const defaultPort = 7080;
-const maxWorldSize = 1024;
 
 function invalid(expected: string): never {
   throw new InvalidArgumentError(`Expected ${expected}.`);
@@ -79,6 +79,7 @@ const set = new Option(
   parseOverride(text) ?? invalid('a field and its value, such as training.parameters.learningRate=0.01'),
 ]);
 const json = (per: string) => new Option('--json', `print one JSON object per ${per}`).default(false);
+const verbose = new Option('--verbose', 'print all progress, and the details of each result');
 const directory = new Option('--directory <dir>', 'directory for runs').argParser(string).default(defaultDirectory);
 const context = new Option('--context <name>', 'kubeconfig context (default: the current context)').argParser(string);
 const namespace = new Option('-n, --namespace <name>', "job namespace (default: the context's)").argParser(string);
@@ -104,6 +105,7 @@ function defineCommands(program: Command) {
       trainingExitStatus,
     )
       .addOption(json('event'))
+      .addOption(verbose)
       .addOption(directory),
     init: command(
       'init',
@@ -124,6 +126,7 @@ function defineCommands(program: Command) {
       .addArgument(files)
       .addOption(set)
       .addOption(json('event'))
+      .addOption(verbose)
       .option('--keep', 'keep the cluster running after the jobs finish, until Ctrl-C', false)
       .addOption(directory),
     submit: command(
@@ -140,6 +143,7 @@ function defineCommands(program: Command) {
       .addArgument(files)
       .addOption(set)
       .addOption(json('event'))
+      .addOption(verbose)
       .addOption(context)
       .addOption(namespace),
     evaluate: command(
@@ -171,6 +175,7 @@ function defineCommands(program: Command) {
       .option('--print', 'only print the manifest, for kubectl apply', false)
       .addOption(set)
       .addOption(json('event'))
+      .addOption(verbose)
       .addOption(directory)
       .addOption(context)
       .addOption(namespace),
@@ -202,8 +207,8 @@ function defineCommands(program: Command) {
       "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
         'nodeSelector or node affinity, or an H100. a100 is the model with 80 GB. After npx hayate install gpu, which ' +
         'needs no GPU, --gpu also compiles the step and reports the memory that XLA needs.',
-      'With --world-size, also plans the job for other numbers of ranks, and predicts their throughput and cost. That keeps ' +
-        "the job's batch size per rank, and assumes equally fast ranks.",
+      'With --world-size, also plans the same manifest for each of these numbers of ranks, and marks the fastest and ' +
+        'the cheapest. It assumes equally fast ranks.',
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )
       .addArgument(files)
@@ -212,6 +217,7 @@ function defineCommands(program: Command) {
       .option('--world-size <list>', `comma-separated numbers of ranks, up to ${maxWorldSize}`, (text) =>
         text.split(',').map(integer(1, maxWorldSize)),
       )
+      .option('--scale-batch', 'for --world-size: keep the batch of each rank, so that globalBatchSize grows with them')
       .option('--gpus-per-node <n>', 'ranks on each node (default: workers.processesPerWorker)', integer(1))
       .option(
         '--bandwidth <rate>',
@@ -233,7 +239,7 @@ function defineCommands(program: Command) {
       .addOption(json('job'))
       .action((_files, { worldSize }, plan) => {
         const dependent = plan.options
-          .filter((option) => ['gpus-per-node', 'step-ms'].includes(option.name()))
+          .filter((option) => ['scale-batch', 'gpus-per-node', 'step-ms'].includes(option.name()))
           .find((option) => plan.getOptionValueSource(option.attributeName()) === 'cli');
         if (dependent && worldSize === undefined) plan.error(`option '${dependent.flags}' requires --world-size`);
       }),
@@ -302,13 +308,15 @@ function defineCommands(program: Command) {
     explain: command(
       'explain',
       'mnist --trace step.json',
-      'Break down the time of a recorded training step',
-      'Compares the step time with its lower bound. Shows when each gradient bucket was ready, when its all-reduce ' +
-        'started and finished, and how long the next forward pass waited for it. Rank 0 records the 10th step, then ' +
-        'steps at growing intervals, and saves them in checkpoints.',
+      'Show where the time of a training step goes',
+      'Splits the mean step of rank 0 into the wait for data, the forward pass, the backward pass, the update and ' +
+        'exposed communication.',
+      'With several ranks, rank 0 also records the 10th step, and then steps at growing intervals. --verbose compares ' +
+        'such a step with its lower bound, and shows when each gradient bucket was ready, sent and needed.',
     )
       .addArgument(source)
-      .option('--step <n>', 'recorded step (default: the latest)', integer(1))
+      .option('--verbose', 'also show the latest recorded step')
+      .option('--step <n>', 'show this recorded step', integer(1))
       .option('--bucket <n>', 'show the delays, all-reduce algorithm and slowest rank of one bucket', integer(0))
       .option('--trace <file>', 'write a trace for https://ui.perfetto.dev', string)
       .addOption(json('job'))

@@ -59,7 +59,14 @@ export async function dryRunAtSize<Task extends DryRunTask>(
   ...[job, ...rest]: Parameters<typeof dryRunJob<Task>>
 ): Promise<DryRunOutcome<Task>> {
   const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas } };
-  const result = await dryRunJob({ ...job, object: { ...job.object, spec } }, ...rest);
+  return await dryRunVariant({ ...job, object: { ...job.object, spec } }, ...rest);
+}
+
+/** Like {@link dryRunJob}, but errors omit the file and job name. */
+export async function dryRunVariant<Task extends DryRunTask>(
+  ...[job, ...rest]: Parameters<typeof dryRunJob<Task>>
+): Promise<DryRunOutcome<Task>> {
+  const result = await dryRunJob(job, ...rest);
   return result.ok ? result : { ...result, problem: result.problem.replace(`${job.file}: ${job.name}: `, '') };
 }
 

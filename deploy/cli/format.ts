@@ -4,6 +4,9 @@ import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { quotationsIn } from '@hayate/crds/quotation.ts';
 import { formatCount, formatSeconds } from '@hayate/worker/format.ts';
 
+/** The most ranks that `hayate plan --world-size` takes. */
+export const maxWorldSize = 1024;
+
 /** Formats a duration rounded to seconds, at least 1 s: `22 s`, `3 min 20 s`. */
 export function formatRoundedSeconds(seconds: number): string {
   const rounded = Math.max(1, Math.round(seconds));
@@ -53,6 +56,13 @@ export function memoryRequest(bytes: number): string {
   const stepMebibytes = bytes > 8 * 2 ** 30 ? 1024 : 256;
   const mebibytes = stepMebibytes * Math.ceil(bytes / 2 ** 20 / stepMebibytes);
   return mebibytes % 1024 === 0 ? `${mebibytes / 1024}Gi` : `${mebibytes}Mi`;
+}
+
+/** The option of `hayate plan` that compares a job's number of ranks with its neighbors. */
+export function worldSizeFlag(ranks: number): string {
+  const sizes = [0.25, 0.5, 1, 2, 4, 8].map((factor) => factor * ranks);
+  const valid = sizes.filter((size) => Number.isInteger(size) && size <= maxWorldSize);
+  return `--world-size ${valid.slice(0, 4).join(',')}`;
 }
 
 export function shellQuote(word: string): string {

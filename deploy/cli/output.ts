@@ -1,8 +1,9 @@
 import type { Cluster } from '@hayate/local/cluster.ts';
 import { displayPath } from './format.ts';
-import type { JobEvent, JobState } from './progress/job-state.ts';
+import { type JobEvent, type JobState, missedEvents } from './progress/job-state.ts';
 import { finishedEvent, type JobResult, reportLines } from './progress/report.ts';
 import { plainScreen, terminalScreen } from './progress/screen.ts';
+import { SweepFilter } from './progress/sweep.ts';
 import { eventLines, plainProgress, progressLine } from './progress/view.ts';
 
 export interface Output {
@@ -27,31 +28,50 @@ export interface Terminal {
   cwd: string;
 }
 
-const plainEveryMs = 2000;
+export interface TextOptions {
+  jobCount: number;
+  isVerbose?: boolean | undefined;
+}
 
-export function textOutput(terminal: Terminal): Output {
+/** How often a pipe gets the progress of one job, and of several. */
+const plainEveryMs = { one: 2000, several: 30_000 };
+
+export function textOutput(terminal: Terminal, { jobCount, isVerbose }: TextOptions): Output {
   const write = (text: string) => terminal.write(text);
-  const screen = terminal.isTerminal ? terminalScreen(write) : plainScreen(write, () => terminal.now(), plainEveryMs);
+  const now = () => terminal.now();
+  const isSweep = jobCount > 1 && !isVerbose;
+  const everyMs = isSweep ? plainEveryMs.several : plainEveryMs.one;
+  const screen = terminal.isTerminal ? terminalScreen(write) : plainScreen(write, now, everyMs);
+  const sweep = isSweep ? new SweepFilter(now, terminal.isTerminal ? 0 : everyMs) : undefined;
   const shown = (path: string) => displayPath(path, terminal.cwd);
+  const print = (event: JobEvent, state: JobState) => {
+    const news = sweep === undefined ? event : sweep.newsOf(event);
+    if (news !== undefined) screen.print(eventLines(news, state));
+  };
+  const quietUntilMs = isSweep ? now() + everyMs : -Infinity;
   return {
     cluster(cluster) {
+      const command = `  inspect it: KUBECONFIG=${shown(cluster.kubeconfigPath)} kubectl get trainingjobs,pods`;
       screen.print([
         `Hayate: a local cluster is up; its files are in ${shown(cluster.directory)}`,
-        `  inspect it: KUBECONFIG=${shown(cluster.kubeconfigPath)} kubectl get trainingjobs,pods`,
-        '',
+        ...(isSweep ? [] : [command, '']),
       ]);
     },
-    event: (event, state) => screen.print(eventLines(event, state)),
+    event: print,
     tick(states) {
       const running = states.filter(({ phase }) => phase !== 'Succeeded' && phase !== 'Failed');
       screen.redraw(
         running.map((state) => progressLine(state, terminal.columns() - 1)),
-        running.flatMap((state) => plainProgress(state) ?? []),
+        now() < quietUntilMs ? [] : running.flatMap((state) => plainProgress(state) ?? []),
       );
     },
     finished(result, tail) {
       screen.finish();
-      screen.print(['', ...reportLines(result, shown), ...tail, '']);
+      const { state, ranks } = result;
+      if (ranks[0] !== undefined) for (const event of missedEvents(state, ranks[0])) print(event, state);
+      const warnings = sweep && { warnedJobOf: (message: string) => sweep.firstJobWith(message, state.name) };
+      const summary = reportLines(result, { shown, isVerbose, isOneOfSeveral: jobCount > 1, ...warnings });
+      screen.print(['', ...summary, ...tail, ...(isSweep ? [] : [''])]);
     },
     notice(line) {
       screen.finish();
@@ -59,7 +79,7 @@ export function textOutput(terminal: Terminal): Output {
     },
     end(lines) {
       screen.finish();
-      screen.print(lines);
+      screen.print(isSweep ? ['', ...lines] : lines);
     },
   };
 }

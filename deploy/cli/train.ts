@@ -23,7 +23,8 @@ import { type ComparedJob, withComparison, withResults } from './progress/compar
 import { directReports } from './progress/direct-reports.ts';
 import { type FollowedJob, followJobs } from './progress/follow.ts';
 import { isFinished, lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
-import { exitStatus, type JobResult, nextSteps, resultOf } from './progress/report.ts';
+import { nextSteps } from './progress/next-steps.ts';
+import { exitStatus, type JobResult, resultOf } from './progress/report.ts';
 import { createRunDirectory, fileLog } from './run-directory.ts';
 import { readLogTail, readReports, readSavedStep } from './run-results.ts';
 import { withoutEarlierRuns } from './stages.ts';
@@ -36,6 +37,7 @@ export interface TrainRequest {
   /** Runs are created in `<directory>/runs`. */
   directory: string;
   json: boolean;
+  verbose?: boolean | undefined;
   /** Keep the cluster running after the jobs finish. */
   keep: boolean;
   /** The arguments of `hayate run`. After Ctrl-C, they are printed as part of the command to resume training. */
@@ -65,7 +67,8 @@ export async function train(
   const { jobs, notices } = withoutEarlierRuns(request.jobs, (namespace, name) =>
     hasSucceeded(namespace, name, request.directory),
   );
-  const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
+  const { kind, args, verbose: isVerbose } = request;
+  const output = request.json ? jsonOutput(terminal) : textOutput(terminal, { jobCount: jobs.length, isVerbose });
   for (const notice of notices) output.notice(notice);
   const run = createRunDirectory(request.directory, request.kind, terminal.now(), terminal.pid);
   let cluster: Cluster | undefined;
@@ -104,9 +107,10 @@ export async function train(
     for (const line of resumeLines(request, run.path, stopped, results)) output.notice(line);
     run.release();
     const shown = displayPath(run.path, terminal.cwd);
+    const isInDefaultDirectory = request.directory === defaultDirectory;
     const last = interrupted
       ? [`stopped; nothing is left running. Logs: ${shown}`]
-      : nextSteps(request.kind, shown, results, request.directory === defaultDirectory);
+      : nextSteps({ kind, args, isVerbose, directory: shown, isInDefaultDirectory }, results);
     if (cluster !== undefined || interrupted) output.end(withComparison(last, compared, terminal.cwd), interrupted);
   }
 }

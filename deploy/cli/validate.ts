@@ -42,10 +42,7 @@ export async function validate(
       const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
       const data = result?.data ?? [];
       for (const { message, sample } of data)
-        messages.push(
-          message,
-          ...(sample === undefined ? [] : [`a sample, with its trained tokens in ⟦ ⟧: ${sample}`]),
-        );
+        messages.push(message, ...(sample === undefined ? [] : [sampleLine(sample)]));
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       // A stand-in model lacks the stop tokens that the earlier stage adds, so only the job can check the end token.
       const hasStandInModel = note !== undefined;
@@ -59,6 +56,11 @@ export async function validate(
     }
   }
   return status;
+}
+
+/** A classifier trains no token of its text, so its sample has no brackets. */
+function sampleLine(sample: string): string {
+  return sample.includes('⟦') ? `a sample, with its trained tokens in ⟦ ⟧: ${sample}` : `a sample: ${sample}`;
 }
 
 /**

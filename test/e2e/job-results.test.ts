@@ -126,7 +126,7 @@ describe("the files of a job's model @e2e", function () {
 
       const [privatePage] = filesIn(stored('*/report.html'));
       assert.ok(hasMarker(privatePage!));
-      assert.match(stdout, new RegExp(`prompt +"${marker}[^]*/report\\.html`));
+      assert.match(stdout, new RegExp(`completion +"${marker}[^]*/report\\.html`));
     });
 
   it('have no prompt of the manifest, which may be a copy of a row', async () => {

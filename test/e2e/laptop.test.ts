@@ -109,7 +109,7 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
 
   it('trains to the same weights in two concurrent clusters with `hayate run` @slow', async () => {
     const files = [manifest('grpc', {}), manifest('auto', { communication: {} })];
-    const outputs = await Promise.all(files.map((file) => hayate('run', file).exits()));
+    const outputs = await Promise.all(files.map((file) => hayate('run', file, '--verbose').exits()));
     const [first, second] = outputs.map((output) => /\b[0-9a-f]{16}\b/.exec(output)?.[0]);
     assert.ok(first, outputs[0]);
     assert.equal(second, first);

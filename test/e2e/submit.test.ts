@@ -36,7 +36,10 @@ describe('hayate submit @e2e', function () {
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
     writeFileSync(manifest, JSON.stringify(job));
     const env = { ...process.env, KUBECONFIG: kubeconfig };
-    const child = spawn(process.execPath, [hayate, 'submit', manifest], { env, stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(process.execPath, [hayate, 'submit', manifest, '--verbose'], {
+      env,
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     let text = '';
     for (const stream of [child.stdout, child.stderr]) {
       stream.on('data', (chunk: Buffer) => {

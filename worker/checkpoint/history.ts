@@ -1,5 +1,6 @@
+import { stepTime } from '@hayate/crds/step-time.ts';
 import { reportedWarnings } from '@hayate/crds/warnings.ts';
-import { recyclingComparison, scheduleComparison } from '@hayate/crds/worker-report.ts';
+import { memoryPlan, recyclingComparison, scheduleComparison, validationSize } from '@hayate/crds/worker-report.ts';
 import { z } from 'zod';
 import { timeline } from '../communication/timeline/recorded-step.ts';
 import { stepMemory } from '../memory/profile.ts';
@@ -75,6 +76,11 @@ export const historySchema = z.object({
   /** The lossy settings of the attempts before the one that `recipe` describes. See {@link lossySettingsOf}. */
   earlierLossySettings: z.array(z.string()).optional(),
   predictions: predictions.optional(),
+  validationSize: validationSize.optional(),
+  /** The mean step of rank 0, in the last attempt that has trained. */
+  stepTime: stepTime.optional(),
+  /** The peak that rank 0 has measured, and the plan with which it ran. */
+  memoryUse: z.object({ peakBytes: z.number(), plan: memoryPlan }).optional(),
   memory: stepMemory.optional(),
   recycling: recyclingComparison.optional(),
   schedule: scheduleComparison.optional(),

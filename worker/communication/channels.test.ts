@@ -87,6 +87,21 @@ describe('startChannels', () => {
     assert.deepEqual([code, message, blamedRank], ['nonFinite', 'rank 0 computed NaN', 0]);
   });
 
+  it('ends the transfer of a small bucket when it is sent, and not when its sum is read', async () => {
+    const pair = await startPair();
+    started.push(...pair);
+    const timed = `
+      const neededMs = Number(process.hrtime.bigint()) / 1e6;
+      allReduce.await(0);
+      const { started, ended } = allReduce.transfer(0);
+      parentPort.postMessage(started <= ended && ended <= neededMs);`;
+    const opened = await Promise.all(pair.map((channels) => channels.open(planOf(2))));
+    const threads = opened.map((shared) => compute(shared, timed));
+    workers.push(...threads);
+    await Promise.all(threads.map(next));
+    assert.deepEqual(await Promise.all(threads.map(next)), [true, true]);
+  });
+
   it('all-reduces between compute threads', async () => {
     const pair = await startPair();
     started.push(...pair);

@@ -98,6 +98,8 @@ class SmallBuckets {
     this.#thread.times.start(bucket);
     const { sent } = this.#programs[bucket]!;
     if (sent !== undefined) this.#thread.execute(sent, { bucket, step, first: 0 });
+    // The bucket occupies the link only until now, however much later its sum is read.
+    this.#thread.times.end(bucket);
   }
 
   /** Reduces submitted buckets in order, up to and including the given one. */
@@ -106,7 +108,6 @@ class SmallBuckets {
       const { bucket, step } = this.#submitted.shift()!;
       for (const operation of this.#programs[bucket]!.summed)
         this.#thread.execute(operation, { bucket, step, first: 0 });
-      this.#thread.times.end(bucket);
       this.#thread.state.finish(bucket);
     }
   }

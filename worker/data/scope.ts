@@ -10,10 +10,19 @@ import { SkipBudget } from './sample-error.ts';
 export interface DataSummary {
   /** States how many rows were kept, truncated and dropped, and what fraction of the tokens is padding. */
   message: string;
+  /** The message for a job whose passes pack the rows, and so leave out their padding. Default: `message`. */
+  messageIfPacked?: string;
   /** Reports problems, such as rows that are too long or have no label. */
   warning: string | undefined;
   /** The text of one row, with its labels marked. */
   sample: string | undefined;
+}
+
+/** Returns the summaries that hold for a plan. */
+export function summariesFor(summaries: readonly DataSummary[], packsRows: boolean): DataSummary[] {
+  return summaries.map(({ messageIfPacked, ...summary }) =>
+    packsRows && messageIfPacked !== undefined ? { ...summary, message: messageIfPacked } : summary,
+  );
 }
 
 /** The facts about a job's text from which the job's warnings and advice follow. */

@@ -1,10 +1,17 @@
-/** What a device can be idle for: the next batch, or a collective that other ranks have to complete. */
-export const stallCauses = ['data', 'communication'] as const;
+import { works } from '@hayate/crds/step-time.ts';
+
+/**
+ * What a device can be idle for: the next batch, or a collective that other ranks have to complete. The other causes
+ * are its own work.
+ */
+export const stallCauses = ['data', 'communication', ...works] as const;
 export type StallCause = (typeof stallCauses)[number];
 
 /**
  * Measures stalls. A stall is the part of a wait during which the device is idle. The host usually runs ahead of the
  * device, so a wait costs nothing while the device still has work that was enqueued earlier.
+ *
+ * If kernels are enqueued instead of a wait, the timer measures how long they run. Measurements must not overlap.
  */
 export interface StallTimer {
   /** Call before a wait. The stall begins once the device has finished all work that is enqueued now. */
@@ -19,7 +26,7 @@ export interface StallTimer {
 export class HostStallTimer implements StallTimer {
   readonly #synchronize: () => void;
   readonly #clock: () => number;
-  readonly #totalMs = { data: 0, communication: 0 };
+  readonly #totalMs = new Map<StallCause, number>();
   #beganMs = 0;
 
   /**
@@ -37,10 +44,11 @@ export class HostStallTimer implements StallTimer {
   }
 
   end(cause: StallCause): void {
-    this.#totalMs[cause] += this.#clock() - this.#beganMs;
+    this.#synchronize();
+    this.#totalMs.set(cause, (this.#totalMs.get(cause) ?? 0) + this.#clock() - this.#beganMs);
   }
 
   totalSeconds(cause: StallCause): number {
-    return this.#totalMs[cause] / 1000;
+    return (this.#totalMs.get(cause) ?? 0) / 1000;
   }
 }

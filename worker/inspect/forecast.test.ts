@@ -50,10 +50,7 @@ describe('the forecast of hayate plan @integration', function () {
   }
 
   it('follows communication.order, which does not change the plan', async () => {
-    const planIn = (order: string) =>
-      predict(jobOf({ communication: { order, bandwidth: '1Gbit/s' } }), {
-        scaling: { worldSizes: [2], stepSeconds: undefined },
-      });
+    const planIn = (order: string) => predict(jobOf({ communication: { order, bandwidth: '1Gbit/s' } }), {});
     const priority = await planIn('Priority');
     const fifo = await planIn('FIFO');
     const { prioritySeconds, fifoSeconds = 0, withoutOverlapSeconds } = priority.forecast.schedule!;
@@ -63,18 +60,17 @@ describe('the forecast of hayate plan @integration', function () {
       [fifo.forecast.strategy, fifo.peakBytes, fifo.warnings],
       [priority.forecast.strategy, priority.peakBytes, []],
     );
-    for (const [{ forecast, scaling }, seconds] of [
+    for (const [{ forecast }, seconds] of [
       [priority, prioritySeconds],
       [fifo, fifoSeconds],
     ] as const) {
-      for (const { computeSeconds, exposedSeconds } of [forecast, scaling!.worlds[0]!])
-        assert.ok(Math.abs(computeSeconds + exposedSeconds - seconds) < 1e-9);
+      assert.ok(Math.abs(forecast.computeSeconds + forecast.exposedSeconds - seconds) < 1e-9);
     }
   });
 
   const withoutEffect: [string, Record<string, object>][] = [
     ['the job has only one rank', { workers: { replicas: 1 } }],
-    ['the job is sharded', { memory: { sharding: 'Optimizer' } }],
+    ['a sharded job always sends first', { memory: { sharding: 'Optimizer' } }],
     ['the job clips gradients', { training: { parameters: { clip: { globalNorm: 1 } } } }],
     ['training.maxSkippedSteps', { training: { maxSkippedSteps: 1 } }],
   ];
@@ -88,8 +84,9 @@ describe('the forecast of hayate plan @integration', function () {
       );
       const { schedule } = (await predict(run, {})).forecast;
       if (run.job.spec.workers.replicas === 1) return assert.equal(schedule, undefined);
+      if (run.job.spec.memory.sharding === 'Optimizer')
+        return assert.deepEqual([schedule!.fifoSeconds, schedule!.whyOrderGainsNothing], [undefined, undefined]);
       assert.ok(schedule?.whyOrderGainsNothing?.startsWith(reason));
-      if (run.job.spec.memory.sharding === 'Optimizer') return assert.equal(schedule!.fifoSeconds, undefined);
       assert.equal(schedule!.fifoSeconds, schedule!.prioritySeconds);
     });
 

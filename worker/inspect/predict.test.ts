@@ -171,14 +171,24 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     assert.ok((await planWithin(`${listedKib}Ki`)).peakBytes <= listedBytes);
   }).timeout(600_000);
 
+  it('suggests LoRA if the weights and optimizer state of a pretrained model exceed the budget', async () => {
+    const planWithin = (budget?: string) => {
+      const fields = { workers: { replicas: 1, resourceName: 'nvidia.com/gpu' }, memory: { budget } };
+      return predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, fields), {});
+    };
+    const { baseBytes } = await planWithin();
+    await assert.rejects(planWithin(`${Math.floor(baseBytes / 1024)}Ki`), /, or train fewer weights with LoRA/);
+  });
+
   it('predicts a sharded job from the bytes that it sends', async () => {
-    const scaling = { worldSizes: [2], stepSeconds: 1e-3 };
+    const calibration = { stepSeconds: 1e-3 };
     const link = { bitsPerSecond: 8, latencySeconds: 0 };
     const workers = { replicas: 2, resourceName: 'nvidia.com/gpu' };
     const fields = { workers, memory: { sharding: 'Full' }, checkpoint: { directory: 's3://bucket/training' } };
-    const prediction = await predict(jobOf('causal-lm', 'qwen3', {}, fields, {}, 'BFloat16'), { scaling, link });
+    const prediction = await predict(jobOf('causal-lm', 'qwen3', {}, fields, {}, 'BFloat16'), { calibration, link });
     // At a byte per second: half of each float32 gradient and of each bfloat16 weight, and padding and vectors.
-    const { exposedSeconds: seconds, sharding } = prediction.scaling!.worlds[0]!;
+    const { sharding, forecast } = prediction;
+    const seconds = forecast.exposedSeconds;
     assert.ok(
       sharding === 'Full' && Math.floor(seconds / prediction.parameters) === 3,
       `${seconds} s for ${prediction.parameters}`,

@@ -20,7 +20,7 @@ import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import { isWorthReferring } from '../models/hugging-face/base-model.ts';
 import { exportsAdapter, quantizedMatrices } from '../program/pretrained.ts';
-import { forecast, predictScaling, predictTradeOff } from './forecast.ts';
+import { forecast, predictTradeOff } from './forecast.ts';
 import {
   type DryRun,
   dryRunError,
@@ -43,8 +43,6 @@ interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
  * @throws DryRunError
  */
 export async function predict(run: DryRun, options: PlanOptions): Promise<Prediction> {
-  if (options.scaling !== undefined && run.job.spec.training.steps === 0)
-    throw new DryRunError('the job has no step whose time could scale, since steps is 0; omit --world-size');
   const predictFor = (device: Device) =>
     predictOn(device, run, options).catch((error: unknown) => {
       throw dryRunError(run, error, caveatOf(device, error));
@@ -73,12 +71,12 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     ...budget,
     link: options.link,
     compilation: compileOptions(run),
-    comparesRecycling: true,
+    comparesRecycling: !options.isBrief,
   };
   run.onActivity('tracing the model');
   const planner = await Planner.trace(request, target);
   const planned = await planTraining(request, target, planner);
-  const speed = await forecast(planner, planned, workers.minReplicas);
+  const speed = await forecast(planner, planned, { ...options, minPods: workers.minReplicas });
   return {
     name,
     namespace,
@@ -93,10 +91,11 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     steps,
     ...(epochs !== undefined && steps !== undefined && { duration: { epochs, steps } }),
     recycling: planned.recyclingComparison,
+    memoryPlan: planned.memoryPlan,
+    packsRows: planned.rowPacking !== undefined,
     forecast: speed,
     warnings: [...planned.ignoredSettings, ...warmupWarnings(planned.optimizer.learningRate, steps)],
     ...(options.isVerbose && { tradeOff: await predictTradeOff(planner, planned.strategy) }),
-    ...(options.scaling && { scaling: await predictScaling(planner, speed, options.scaling) }),
   };
 }
 

@@ -1,7 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
-import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-report.ts';
+import type { MemoryPlan, RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-report.ts';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import type { FewerPods } from '../compile/advice/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
@@ -29,8 +29,10 @@ export interface PlanOptions {
   link?: LinkOverrides | undefined;
   /** Whether to compare the plan with its alternatives, which takes much longer. */
   isVerbose?: boolean | undefined;
-  /** If set, step times are predicted for other world sizes too. */
-  scaling?: ScalingOptions | undefined;
+  /** Leaves out the advice and the comparison of memory, which may search for further plans. */
+  isBrief?: boolean | undefined;
+  /** Corrects the estimated compute time: to that of a measured step, or by the factor that another size needed. */
+  calibration?: { stepSeconds: number } | { computeFactor: number } | undefined;
 }
 
 export interface Prediction {
@@ -76,6 +78,9 @@ export interface Prediction {
   reusedBytes: number;
   /** Unset with the shardings `Hybrid` and `Full`. */
   recycling?: RecyclingComparison | undefined;
+  memoryPlan?: MemoryPlan | undefined;
+  /** Whether the passes pack rows, and so compute nothing for the samples that pad a batch. */
+  packsRows?: boolean;
   sharding: ShardingKind;
   requestedSharding: ShardingKind | 'Auto';
   /** Messages that explain the compiler's choices to the user. */
@@ -87,11 +92,12 @@ export interface Prediction {
   warnings: readonly string[];
   /** Set only with `isVerbose`. */
   tradeOff?: TradeOff;
-  scaling?: Scaling;
 }
 
 /** The speed of a job, as the planner's cost model predicts it. Times are per step. */
 export interface Forecast extends UpdateTime {
+  /** Set with a calibration: the factor by which the estimated compute time was multiplied. */
+  computeFactor?: number | undefined;
   limit: 'computation' | 'memory' | 'network' | 'linksWithinNode';
   /** The total rate of a node's network links. */
   bitsPerSecond: number;
@@ -115,30 +121,6 @@ export interface TradeOff {
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
   /** The memory budget, and the fewest ranks needed to fit it. */
   budget?: { bytes: number; fewestRanks?: number | undefined };
-}
-
-export interface ScalingOptions {
-  worldSizes: readonly number[];
-  /** Defaults to `workers.processesPerWorker`. */
-  ranksPerNode?: number | undefined;
-  /** The measured compute time of one step. If set, predicted compute times are scaled to match this measurement. */
-  stepSeconds: number | undefined;
-}
-
-/** Predictions for the job at other world sizes, with the same batch size per rank (weak scaling). */
-export interface Scaling {
-  isMeasured: boolean;
-  ranksPerNode: number;
-  /** `fits` is false if even the smallest plan exceeds the memory budget. */
-  worlds: readonly (UpdateTime & {
-    worldSize: number;
-    /** The time of a step in FIFO order. Unset if the plan is sharded. */
-    fifoSeconds?: number | undefined;
-    withoutOverlapSeconds: number;
-    samplesPerSecond: number;
-    sharding: ShardingKind;
-    fits: boolean;
-  })[];
 }
 
 export class DryRunError extends Error {

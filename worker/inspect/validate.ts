@@ -7,6 +7,7 @@ import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-targ
 import { epochsMessages, totalSteps } from '../data/epochs.ts';
 import { learningWarnings } from '../data/learning-warnings.ts';
 import { describePlan } from '../data/plan/data-plan.ts';
+import { summariesFor } from '../data/scope.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 import { packsRows } from '../graph/graph.ts';
 import { exportProblem } from '../models/export/hugging-face.ts';
@@ -87,7 +88,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     warning: undefined,
     sample: undefined,
   }));
-  const summaries = [...(inputs.data ?? []), ...more];
+  const summaries = [...summariesFor(inputs.data ?? [], planned.rowPacking !== undefined), ...more];
   return {
     ...inputs,
     ...(summaries.length > 0 && { data: summaries }),

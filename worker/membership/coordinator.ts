@@ -8,7 +8,6 @@ import {
   ControlService,
   type Gather,
   type Hello,
-  type MetricSum,
   type Question as QuestionMessage,
   type Rejection,
   type RowResults,
@@ -39,6 +38,8 @@ export interface CoordinatorOptions {
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
+  /** Called before the decision on a validation, with the samples that all ranks have evaluated. */
+  onValidated?: ((step: number, samples: number) => void) | undefined;
   /** Gets the row results of all ranks before `decide` is called for their step. It must store them at once. */
   onRowResults?: ((rank: number, results: RowResults) => void) | undefined;
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
@@ -77,7 +78,7 @@ export class Coordinator {
   readonly #timer: NodeJS.Timeout;
   readonly #losses: MeanLoss;
   readonly #stragglers: StragglerDetector;
-  #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
+  #validation: { step: number; byRank: Map<number, ValidationReport> } = { step: -1, byRank: new Map() };
   /** The values received so far for each unfinished all-gather, by channel name and then by rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
   /** The hello message of each unanswered question, which identifies the rank that asks. */
@@ -225,14 +226,17 @@ export class Coordinator {
   }
 
   /** Collects validation reports. Broadcasts the decision once all ranks have reported. */
-  #onValidationReport(rank: number, { step, measures }: ValidationReport): void {
+  #onValidationReport(rank: number, report: ValidationReport): void {
+    const { step } = report;
     if (isTerminal(this.#quorum)) return;
     if (this.#validation.step !== step) this.#validation = { step, byRank: new Map() };
     const { byRank } = this.#validation;
-    byRank.set(rank, measures);
+    byRank.set(rank, report);
     const { worldSize } = this.#group;
     if (byRank.size < worldSize) return;
-    const inOrder = Array.from({ length: worldSize }, (_, each) => byRank.get(each) ?? []);
+    const inOrder = Array.from({ length: worldSize }, (_, each) => byRank.get(each)?.measures ?? []);
+    const samples = byRank.values().reduce((sum, each) => sum + (each.samples ?? 0), 0);
+    this.#options.onValidated?.(step, samples);
     const matrix = aggregateConfusionMatrix(inOrder);
     if (matrix !== undefined) this.#options.onConfusionMatrix?.(matrix);
     this.#broadcast({ $case: 'validationDecision', value: this.#options.decide(step, aggregateMetrics(inOrder)) });

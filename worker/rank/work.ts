@@ -149,6 +149,7 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
     decide: (step, metrics) => validations.decide(step, metrics),
     onReachability: (reachability) => telemetry.recordReachability(reachability),
     onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
+    onValidated: (step, samples) => telemetry.recordValidationSize(privateResults.sizeAt(step, samples)),
     onRowResults: (rank, results) => privateResults.addRows(rank, results),
     onStraggler: (straggler) => telemetry.recordStraggler(straggler),
     onWarning: (warning) => telemetry.recordWarning(warning),

@@ -12,7 +12,7 @@ import type { ExtraCheckpoint } from './extra-checkpoint.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { SnapshotBuffer } from './memory-snapshots.ts';
 import { type StateLock } from './state-lock.ts';
-import type { Peaks, Times } from './step-meter.ts';
+import type { Peaks, Times, WorkSeconds } from './step-meter.ts';
 
 export interface StepDone extends Times, Peaks {
   kind: 'step';
@@ -38,6 +38,8 @@ export interface StepDone extends Times, Peaks {
   hasGradientNorm?: boolean;
   /** With `communication.quantization`: the relative rounding error of this rank's gradients. */
   quantizationError?: number | undefined;
+  /** The totals of this attempt, and not those of this step alone. */
+  workSeconds?: WorkSeconds;
   skippedSteps?: number;
   warning?: string;
 }

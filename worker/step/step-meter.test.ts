@@ -8,7 +8,7 @@ import { StepMeter } from './step-meter.ts';
 function openMeter() {
   const device = { nowMs: 0, peakBytes: 0, stalledSeconds: { data: 0, communication: 0 } };
   const engine = {
-    stalls: { totalSeconds: (cause: StallCause) => device.stalledSeconds[cause] },
+    stalls: { totalSeconds: (cause: StallCause) => device.stalledSeconds[cause as 'data'] ?? 0 },
     peakBytes: () => device.peakBytes,
     deviceMemory: () => ({ peak: 2 * device.peakBytes }),
     resetPeak: () => {

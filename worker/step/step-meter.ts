@@ -1,3 +1,4 @@
+import { type Work, works } from '@hayate/crds/step-time.ts';
 import type { DeviceMemory, Diagnostics } from '../engine/engine.ts';
 
 /** The duration of a pass or a step. The part of `seconds` that is not a stall is computation. */
@@ -8,6 +9,8 @@ export interface Times {
   /** Exposed communication: the time in which the device was idle because it waited for a collective. */
   exposedSeconds: number;
 }
+
+export type WorkSeconds = Partial<Record<Work, number>>;
 
 /** The peak memory of one rank, at the end of a step. */
 export interface Peaks {
@@ -38,12 +41,15 @@ export class StepMeter {
   #lapStartMs: number | undefined;
   /** The part of the engine's stall totals that belongs to earlier laps and to pauses. */
   #counted = { dataSeconds: 0, exposedSeconds: 0 };
+  /** An engine may have trained before, if its rank has rejoined the job. */
+  readonly #earlierWork: WorkSeconds = {};
   #attemptPeak = { measuredBytes: 0, deviceBytes: 0 };
 
   /** @param clock monotonic milliseconds */
   constructor(engine: Diagnostics, clock: () => number) {
     this.#engine = engine;
     this.#clock = clock;
+    this.#earlierWork = this.workSeconds();
     engine.resetPeak();
   }
 
@@ -80,6 +86,15 @@ export class StepMeter {
     counted.exposedSeconds += exposedSeconds;
     this.#lapStartMs = end.timeMs;
     return { seconds, dataSeconds: Math.max(0, dataSeconds), exposedSeconds: Math.max(0, exposedSeconds) };
+  }
+
+  /**
+   * The time of each kind of work in all steps so far. A GPU reports its work a little late, so the totals are exact
+   * only once the device is synchronized.
+   */
+  workSeconds(): WorkSeconds {
+    const totals = works.map((work) => [work, this.#engine.stalls.totalSeconds(work)] as const);
+    return Object.fromEntries(totals.map(([work, seconds]) => [work, seconds - (this.#earlierWork[work] ?? 0)]));
   }
 
   /** Call once all operations of a step are enqueued. An engine allocates memory when it enqueues an operation. */

@@ -160,8 +160,10 @@ describe('the time of a step', () => {
       },
       transfers: { arrived: () => !device.isBusy, wait() {}, endOfExecutions: () => 0 },
       stalls: {
-        begin: () => void (device.isBusy = false),
-        end: () => void (device.unreportedSeconds = 60),
+        begin() {},
+        end(cause: string) {
+          if (cause === 'data') Object.assign(device, { isBusy: false, unreportedSeconds: 60 });
+        },
         totalSeconds: (cause: string) => (cause === 'data' ? device.reportedSeconds : 0),
       },
     };

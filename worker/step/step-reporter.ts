@@ -97,7 +97,7 @@ export class StepReporter {
   }
 
   #endStep({ step, roundingError }: InFlightPass, ofStep: NonNullable<InFlightPass['ofStep']>): StepDone {
-    const { training, weights, deviations } = this.#options;
+    const { training, weights, deviations, meter } = this.#options;
     const { loss, lossWeight, ...times } = this.#sums;
     this.#sums = { ...noPasses };
     this.#loss = finiteOrUndefined(loss / training.strategy.microBatches);
@@ -111,6 +111,7 @@ export class StepReporter {
       learningRate: weights.learningRateOf(step - 1),
       ...times,
       ...ofStep,
+      workSeconds: meter.workSeconds(),
       ...(quantizationError !== undefined && { quantizationError }),
       ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
       ...(warning !== undefined && { warning }),

@@ -7,6 +7,7 @@ import type { RunRequest } from './messages.ts';
 import { type Reading, readNow, type StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
+import type { WorkTimer } from './work-timer.ts';
 
 /**
  * Skips an optimizer step if any rank has a non-finite loss or gradient, like `torch.amp.GradScaler.step`. Each rank
@@ -66,14 +67,14 @@ export class StepSkipper {
    * @returns whether the gradients were applied
    * @throws NonFiniteError if `maxSkippedSteps` steps have already been skipped
    */
-  endStep(context: StepContext, step: number): boolean {
+  endStep(context: StepContext, step: number, timer: WorkTimer): boolean {
     const { reducer } = context;
     trainStep(this.#waits, context, [], step);
     const hasFiniteGradients = this.#checkGradients(context, step);
     reducer.submitValues(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
     const isApplied = reducer.awaitValues(this.#voteBucket)[0] === 0;
     if (isApplied) {
-      trainStep(this.#updates, context, [], step);
+      trainStep(this.#updates, context, [], step, { timer });
       this.#averages = this.#copyAverages();
     } else {
       this.#skip(step);

@@ -7,6 +7,7 @@ import { withEvent } from '../memory/explain.ts';
 import { asHostReducer } from './gradient-reducer.ts';
 import type { StepRecorder } from './recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
+import type { WorkTimer } from './work-timer.ts';
 
 export interface StepResult {
   /** The values that the step copies to the host: the loss, or the outputs of a forward pass. */
@@ -18,6 +19,8 @@ export interface PassOptions {
   pass?: number;
   /** Timestamps each event. */
   recorder?: StepRecorder | undefined;
+  /** Set for the events of a training step. */
+  timer?: WorkTimer;
 }
 
 /**
@@ -29,12 +32,13 @@ export function trainStep(
   context: StepContext,
   batch: readonly HostData[],
   step: number,
-  { pass = step, recorder }: PassOptions = {},
+  { pass = step, recorder, timer }: PassOptions = {},
 ): StepResult {
   const result: StepResult = { read: [] };
   const now: CurrentStep = { batch, step, pass, result, isTimed: recorder?.needsTimesOf(step + 1) === true };
   for (const [index, event] of events.entries()) {
     recorder?.before(event);
+    timer?.before(event);
     try {
       handlers[event.kind](event as never, context, now);
     } catch (error) {
@@ -43,6 +47,7 @@ export function trainStep(
     context.ledger.compare(event, liveBytes[index] as number);
     context.afterEvent?.();
   }
+  timer?.stop();
   recorder?.pause();
   return result;
 }

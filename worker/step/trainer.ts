@@ -18,6 +18,7 @@ import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { TrialRunner } from './trial-runner.ts';
 import { openLedger, Weights } from './weights.ts';
+import { WorkTimer } from './work-timer.ts';
 
 /** Tells whether validation, a checkpoint or a snapshot is due. It is called once per step, after its last pass. */
 type DueAfter = (step: number) => Pick<AfterStepInputs, 'isValidationStep' | 'isCheckpointTime' | 'isSnapshotTime'>;
@@ -41,6 +42,7 @@ export class Trainer {
   readonly #constraints: Constraints;
   readonly #skipper: StepSkipper | undefined;
   readonly #meter: StepMeter;
+  readonly #timer: WorkTimer;
   readonly #reporter: StepReporter;
   readonly #trial: TrialRunner | undefined;
   readonly #recordings: Recordings | undefined;
@@ -75,6 +77,7 @@ export class Trainer {
     };
     if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
     this.#meter = new StepMeter(engine, clock);
+    this.#timer = new WorkTimer(engine.stalls, graph);
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#trial = openTrial(request);
     const post = (event: TrainingEvent) => {
@@ -184,7 +187,7 @@ export class Trainer {
     const { feeds, ...ofInputs } = await this.#awaitInputs(index);
     const pass = step * this.#microBatches.maxPasses + index;
     this.#losses.next();
-    const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder });
+    const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder, timer: this.#timer });
     const computed = this.context.engine.transfers?.endOfExecutions() ?? 0;
     this.#reportInFlight();
     const [loss, ...statistics] = readings;
@@ -238,8 +241,8 @@ export class Trainer {
     const stalledSeconds = shouldDrain ? engine.stalls.totalSeconds('communication') : 0;
     this.#hasPendingUpdate = !shouldDrain && this.#skipper === undefined;
     let isSkipped = false;
-    if (this.#skipper !== undefined) isSkipped = !this.#skipper.endStep(this.context, step);
-    else if (shouldDrain) trainStep(this.#request.training.plan.drain, this.context, [], step);
+    if (this.#skipper !== undefined) isSkipped = !this.#skipper.endStep(this.context, step, this.#timer);
+    else if (shouldDrain) trainStep(this.#request.training.plan.drain, this.context, [], step, { timer: this.#timer });
 
     const hasGradientNorm = this.#squaredNorm !== undefined && !isSkipped;
     if (hasGradientNorm && this.#defersUpdates && !this.#hasPendingUpdate) {

@@ -59,7 +59,7 @@ describe('hayate explain', () => {
   const terminal = { write: (text: string) => written.push(text) } as unknown as Terminal;
   const options = { json: false };
 
-  async function write(recorded: Timeline | undefined): Promise<void> {
+  async function write(recorded: Timeline | undefined, more: object = {}): Promise<void> {
     const state = { step: 20, tensors: [{ name: 'dense1/bias', shape: [1], data: Float32Array.of(1) }] };
     const weights = [{ name: 'dense1/bias', layersName: 'dense_Dense1/bias' }];
     const history = {
@@ -71,6 +71,7 @@ describe('hayate explain', () => {
       spans: [],
       validations: [],
       ...(recorded && { timeline: recorded }),
+      ...more,
     };
     const options = { model: { topology: {}, weights }, history };
     const { tensors } = await digestState(state);
@@ -85,6 +86,28 @@ describe('hayate explain', () => {
     await write(timeline);
   });
   afterEach(() => rmSync(root, { recursive: true, force: true }));
+
+  const stepTime = { steps: 20, seconds: 0.1, parts: { data: 0.02, forward: 0.03, 'backward+update': 0.05 } };
+
+  it('split the whole step of a single rank', async () => {
+    await write(undefined, { workers: 1, stepTime });
+    await explain({ ...options, source: checkpoint }, terminal, signal, {});
+    assert.deepEqual(written.join('').trim().split('\n').slice(1), [
+      '  A step takes 100 ms, as the mean of 20 steps:',
+      '    20.0 ms  20.0 %  data wait: the next batch was not loaded yet',
+      '    30.0 ms  30.0 %  forward',
+      '    50.0 ms  50.0 %  backward+update',
+      '  XLA compiles parts joined by + as one, so their times cannot be told apart.',
+    ]);
+  });
+
+  it('show a recorded step only on request', async () => {
+    await write(timeline, { stepTime });
+    await explain({ ...options, source: checkpoint }, terminal, signal, {});
+    assert.doesNotMatch(written.join(''), /lower bound/);
+    await explain({ ...options, source: checkpoint, verbose: true }, terminal, signal, {});
+    assert.match(written.at(-1)!, /A step takes 100 ms[^]*Step 10 alone[^]*lower bound/);
+  });
 
   it('report the step time and the causes of delays', async () => {
     await explain({ ...options, source: checkpoint }, terminal, signal, {});

@@ -4,32 +4,43 @@ import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { modelsOf } from '../export/export.ts';
 import type { Terminal } from '../output.ts';
-import { bucketLines, stepLines } from './report.ts';
+import { bucketLines, communicationLines, partLines, recordingLines } from './report.ts';
 
-/** Prints the time breakdown of a recorded step. @returns the exit status */
+/** Prints where the time of a job's steps goes, or the details of one recorded step. @returns the exit status */
 export async function explain(
   options: CommandOf<'explain'>,
   terminal: Terminal,
   signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ): Promise<number> {
-  const { bucket, trace, json } = options;
+  const { bucket, trace, json, verbose } = options;
+  const needsRecording = (options.step ?? bucket ?? trace) !== undefined;
   for await (const { job, model } of modelsOf(options, terminal, signal, env)) {
-    const { timeline, step } = recordingOf(job, model.history?.timeline, options.step);
-    const last = timeline.buckets.length - 1;
+    const { timeline, stepTime, workers = 1, schedule } = model.history ?? {};
+    // A checkpoint of Hayate 0.9 or older has only its recorded steps.
+    const hasAnalysis = timeline !== undefined || needsRecording || stepTime === undefined;
+    const analysis = hasAnalysis ? analyzeRecording(recordingOf(job, timeline, options.step)) : undefined;
+    const last = (timeline?.buckets.length ?? 0) - 1;
     if (bucket !== undefined && bucket > last) {
       throw new CommandError('BadInput', `${job} has no bucket ${bucket}; its buckets are 0 to ${last}`);
     }
-    const analysis = analyzeRecording({ timeline, step });
     if (trace !== undefined) {
-      writeTrace(resolve(terminal.cwd, trace), analysis);
-      terminal.write(`step ${step.step} of ${job} is in ${trace}; open it in https://ui.perfetto.dev\n`);
+      writeTrace(resolve(terminal.cwd, trace), analysis!);
+      terminal.write(`step ${analysis!.step.step} of ${job} is in ${trace}; open it in https://ui.perfetto.dev\n`);
     } else if (json) {
-      const { steps: _, ...plan } = timeline;
-      terminal.write(`${JSON.stringify({ job, ...plan, step, gap: analysis.gap })}\n`);
+      const recording = { ...timeline, steps: undefined, step: analysis?.step, gap: analysis?.gap };
+      terminal.write(`${JSON.stringify({ job, stepTime, schedule, ...recording })}\n`);
+    } else if (bucket !== undefined) {
+      terminal.write(`${[job, ...bucketLines(analysis!, bucket), ''].join('\n')}\n`);
     } else {
-      const lines = bucket === undefined ? stepLines(analysis) : bucketLines(analysis, bucket);
-      terminal.write(`${[job, ...lines, ''].join('\n')}\n`);
+      const showsRecording = verbose || needsRecording || stepTime === undefined;
+      const sections = [
+        stepTime === undefined ? [] : partLines(stepTime, workers),
+        communicationLines(schedule, stepTime, timeline?.advice),
+        analysis === undefined ? [] : recordingLines(analysis, showsRecording),
+      ];
+      const text = sections.flatMap((lines) => (lines.length === 0 ? [] : lines.join('\n'))).join('\n\n');
+      terminal.write(`${job}\n${text}\n\n`);
     }
   }
   return 0;

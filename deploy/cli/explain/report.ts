@@ -1,4 +1,14 @@
-import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
+import type { StepTime } from '@hayate/crds/step-time.ts';
+import type { ScheduleComparison } from '@hayate/crds/worker-report.ts';
+import {
+  describeOverlap,
+  formatBytes,
+  formatCount,
+  formatPercent,
+  formatSeconds,
+  fusionNote,
+  partsOfStep,
+} from '@hayate/worker/format.ts';
 import { bucketBytes, type DelayCause, isSharded, type StepAnalysis } from '@hayate/worker/inspect/recording.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import { sentencesOf, table } from '../format.ts';
@@ -8,7 +18,36 @@ const ms = (value: number) => formatSeconds(value / 1000);
 /** Shorter waits are not reported. */
 const minWaitMs = 0.05;
 
-export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): string[] {
+const explanations: Readonly<Record<string, string>> = {
+  data: ': the next batch was not loaded yet',
+  backward: ', with its recomputation',
+  communication: ': waiting for other ranks',
+  other: ': work of the host between the kernels',
+};
+
+export function partLines(stepTime: StepTime, ranks: number): string[] {
+  const scope = `the mean of ${formatCount(stepTime.steps, 'step')}${ranks > 1 ? ` on rank 0 of ${ranks}` : ''}`;
+  const rows = partsOfStep(stepTime).map(({ part, label, seconds }) => [
+    formatSeconds(seconds),
+    formatPercent(seconds / stepTime.seconds),
+    `${label}${explanations[part] ?? ''}`,
+  ]);
+  const note = fusionNote(stepTime);
+  return [
+    `  A step takes ${formatSeconds(stepTime.seconds)}, as ${scope}:`,
+    ...table(rows).map((line) => `  ${line}`),
+    ...(note === undefined ? [] : [`  ${note}, so their times cannot be told apart.`]),
+  ];
+}
+
+export function communicationLines(schedule?: ScheduleComparison, stepTime?: StepTime, advice?: string): string[] {
+  const overlap = schedule === undefined ? [] : [`Overlap, ${describeOverlap(schedule, stepTime)}.`];
+  return [...overlap, ...sentencesOf(advice)].map((line) => `  ${line}`);
+}
+
+/** Shows one recorded step, or only says how to see it. */
+export function recordingLines({ timeline, step, gap, buckets }: StepAnalysis, isShown: boolean): string[] {
+  if (!isShown) return [`  --verbose shows when each bucket of step ${step.step} was sent.`];
   const { seconds, lowerBoundSeconds, causes: parts } = gap;
   const significant = (Object.entries(parts) as [DelayCause, number][])
     .filter(([, part]) => part > 0.005 * seconds)
@@ -16,7 +55,7 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
   const ratio = seconds / lowerBoundSeconds;
   const others = timeline.steps.flatMap((one) => (one === step ? [] : one.step));
   return [
-    `  step ${step.step} on rank ${timeline.rank} of ${timeline.worldSize}${others.length === 0 ? '' : `; also recorded: ${others.join(', ')}`}`,
+    `  Step ${step.step} alone, on rank ${timeline.rank} of ${timeline.worldSize}${others.length === 0 ? '' : `; also recorded: ${others.join(', ')}`}`,
     ...(timeline.microBatches === undefined ? [] : [microBatchesNote(timeline.microBatches)]),
     '',
     ratio < 1.01
@@ -26,11 +65,10 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
       ? []
       : significant.map(([cause, part]) => `    ${formatSeconds(part).padStart(8)}  ${delayCauseLabels[cause]}`)),
     '',
-    ...(timeline.advice === undefined ? [] : [...sentencesOf(timeline.advice).map((each) => `  ${each}`), '']),
     `  ${isSharded(timeline) ? 'Communication' : 'All-reduce'} timeline, relative to the start of the backward pass:`,
     '',
     ...table([
-      ['bucket', 'size', 'ready', 'started', 'reduced', 'needed', 'exposed', 'layers'],
+      ['bucket', 'size', 'ready', 'started', 'ended', 'needed', 'waited', 'layers'],
       ...step.buckets.map(({ readyMs, startMs, endMs, neededMs, waitedMs }, id) => [
         String(id),
         formatBytes(bucketBytes(timeline.buckets[id]!)),
@@ -66,12 +104,12 @@ export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: numbe
     `  bucket ${id} has the gradients of ${buckets[id]!.layers}, ${formatBytes(bucketBytes(size))}`,
     `    ready    at ${ms(readyMs)}, in the backward pass`,
     `    started  ${behind}`,
-    `    reduced  at ${ms(endMs)}, by ${collective}: ${reason}`,
+    `    ended    at ${ms(endMs)}, by ${collective}: ${reason}`,
     ...(latest === undefined
       ? []
       : [`    slowest  rank ${latest.rank}, for which this rank waited ${ms(latest.waitedMs)}`]),
     waitedMs < minWaitMs
-      ? `    needed   at ${ms(neededMs)}, after the all-reduce had finished`
+      ? `    needed   at ${ms(neededMs)}, without a wait`
       : `    needed   at ${ms(neededMs)}: the forward pass waited for ${ms(waitedMs)}`,
   ];
 }

@@ -60,29 +60,10 @@ describe('predictionLines', () => {
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
   });
 
-  it('shows a row for each world size, and which sizes are of no use', () => {
-    const world = (worldSize: number, samplesPerSecond: number, fits = true) =>
-      ({
-        worldSize,
-        computeSeconds: 1,
-        exposedSeconds: 0.5,
-        withoutOverlapSeconds: 2,
-        samplesPerSecond,
-        sharding: 'Hybrid',
-        fits,
-      }) as const;
-    const worlds = [world(1, 99, false), world(2, 40), world(4, 32)];
-    assert.match(
-      text({ ...onCpu, scaling: { isMeasured: true, ranksPerNode: 1, worlds } }),
-      /--step-ms[^]* 4 +1\.50 s +500 ms +32 +12 min 30 s +Hybrid\n +With 1 worker, no plan fits .*\n +4 workers train no faster than 2\.$/,
-    );
-
-    // 2,400 steps of two GPUs are 1,200 steps of four, which take half an hour.
-    const sized = { ...onGpu, steps: 2400, scaling: { isMeasured: false, ranksPerNode: 1, worlds } };
-    assert.match(text(sized), /307,200 samples[^]*job +GPU hours[^]* 1 h 0 min +2 +Hybrid\n.* 30 min 0 s +2 +Hybrid\n/);
-    const event = predictionEvent(sized) as { cost: object; worlds: { cost: object }[] };
-    assert.deepEqual(event.worlds[2]?.cost, { seconds: 1800, gpuHours: 2 });
-    assert.deepEqual(event.cost, { seconds: 2400, gpuHours: 4 / 3 });
+  it('gives the cost of the job in its event', () => {
+    assert.partialDeepStrictEqual(predictionEvent({ ...onGpu, steps: 2400 }), {
+      cost: { seconds: 2400, gpuHours: 4 / 3 },
+    });
   });
 
   it('requests the host memory that an elastic job needs at its minimum', () => {
@@ -98,6 +79,7 @@ describe('predictionLines', () => {
   it('shows what the padding wastes', () => {
     assert.match(text({ ...onCpu, globalBatchSize: 127 }), /^ {2}padding {3}fills 1 of the 128 places .* 0\.78% /m);
     assert.match(text({ ...onCpu, microBatchSize: 48 }), /^ {2}padding {3}fills 64 of the 192 places .* 33% /m);
+    assert.doesNotMatch(text({ ...onCpu, globalBatchSize: 127, packsRows: true }), /padding/);
   });
 
   it('counts frozen parameters separately', () => {
@@ -117,10 +99,11 @@ describe('predictionLines', () => {
       '            · 10.0 MiB for weights, optimizer state and constants',
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
     ]);
-    assert.deepEqual(predictionLines(onCpu).slice(-3), [
+    assert.deepEqual(predictionLines(onCpu).slice(-4), [
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
       '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded or tokenized data',
       '  accuracy  times are estimates; --verbose shows details and other plans',
+      '  sizes     --world-size 1,2,4,8 finds the fastest and the cheapest',
     ]);
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });

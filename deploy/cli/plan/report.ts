@@ -2,24 +2,22 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
-import {
-  formatBytes,
-  formatCount,
-  formatEpochs,
-  formatInteger,
-  formatPercent,
-  formatSeconds,
-} from '@hayate/worker/format.ts';
-import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
-import { formatRoundedSeconds, memoryRequest, table } from '../format.ts';
-import { costAtSize, costOf, formatHours, nominalSteps } from './cost.ts';
+import { formatBytes, formatCount, formatEpochs, formatInteger, formatPercent } from '@hayate/worker/format.ts';
+import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
+import { memoryRequest, worldSizeFlag } from '../format.ts';
+import { costOf } from './cost.ts';
+import { type Size, sizeLines } from './sizes.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
-export function predictionLines(prediction: Prediction, keep = 0, minimum?: MinimumSize): string[] {
-  const { forecast, scaling, tradeOff, ranks, workers } = prediction;
-  const noun = ranks === workers ? 'worker' : 'rank';
-  const padding = describePadding(prediction.globalBatchSize, ranks, prediction.microBatchSize);
+export function predictionLines(
+  prediction: Prediction,
+  keep = 0,
+  minimum?: MinimumSize,
+  compared?: readonly Size[],
+): string[] {
+  const { forecast, tradeOff, ranks, globalBatchSize, microBatchSize, packsRows, steps } = prediction;
+  const padding = packsRows ? undefined : describePadding(globalBatchSize, ranks, microBatchSize);
   // When an elastic job shrinks, its pods' memory request stays the same. So it must also suffice at `minReplicas`.
   const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
   const requestBytes = Math.max(...sizes.map(podRequestBytes));
@@ -37,7 +35,10 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
       `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded or tokenized data`,
     ),
     ...(tradeOff === undefined ? [row('accuracy', accuracyText(prediction))] : ['', ...detailLines(prediction)]),
-    ...(scaling === undefined ? [] : ['', ...scalingLines(prediction, scaling, noun)]),
+    ...(compared === undefined ? [] : ['', ...sizeLines(prediction, compared)]),
+    ...(compared !== undefined || steps === 0
+      ? []
+      : [row('sizes', `${worldSizeFlag(ranks)} finds the fastest and the cheapest`)]),
   ];
 }
 
@@ -47,47 +48,13 @@ function accuracyText({ engine, gpu }: Prediction): string {
   return `${estimates}; --verbose shows details and other plans`;
 }
 
-function scalingLines(prediction: Prediction, { isMeasured, ranksPerNode, worlds }: Scaling, noun: string): string[] {
-  const { batchSize, globalBatchSize, steps = nominalSteps, settings } = prediction;
-  const source = isMeasured ? 'scaled to agree with --step-ms' : 'estimated';
-  const notes = worlds.flatMap(({ worldSize, fits, samplesPerSecond }) => {
-    if (!fits) return `  With ${formatCount(worldSize, noun)}, no plan fits the memory budget.`;
-    const fewer = worlds.filter((other) => other.fits && other.worldSize < worldSize);
-    const faster = fewer.find((other) => other.samplesPerSecond >= samplesPerSecond);
-    return faster ? `  ${formatCount(worldSize, noun)} train no faster than ${faster.worldSize}.` : [];
-  });
-  const worldRow = (world: Scaling['worlds'][number]) => {
-    const { worldSize, computeSeconds, exposedSeconds, samplesPerSecond, sharding } = world;
-    const { seconds, gpuHours } = costAtSize(prediction, world);
-    return [
-      worldSize.toLocaleString('en'),
-      formatSeconds(computeSeconds + exposedSeconds),
-      formatSeconds(exposedSeconds),
-      samplesPerSecond.toLocaleString('en', { maximumFractionDigits: samplesPerSecond < 10 ? 1 : 0 }),
-      formatRoundedSeconds(seconds),
-      ...(gpuHours === undefined ? [] : [formatHours(gpuHours)]),
-      sharding,
-    ];
-  };
-  const hoursHeading = settings.device === 'gpu' ? ['GPU hours'] : [];
-  const job = `a job of ${formatCount(steps * globalBatchSize, 'sample')}`;
-  return [
-    `  For ${job}, with ${batchSize} per ${noun} and step, and ${formatCount(ranksPerNode, noun)} per node; compute times are ${source}:`,
-    '',
-    ...table([
-      [`${noun}s`, 'step', 'waiting', 'samples/s', 'job', ...hoursHeading, 'sharding'],
-      ...worlds.map(worldRow),
-    ]),
-    ...notes,
-  ];
-}
-
 /** Formats the details for --verbose: the model, the device, a breakdown of memory, and alternative plans. */
 export function detailLines(prediction: Prediction): string[] {
   const { workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
   const { frozenParameters } = prediction;
+  const { whyOrderGainsNothing } = prediction.forecast.schedule ?? {};
   const frozen = frozenParameters > 0 ? `, besides ${formatInteger(frozenParameters)} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
   const reuse = `${formatBytes(reusedBytes)} (${formatPercent(reusedBytes / allocatedBytes)}) of it reusing freed memory`;
@@ -118,6 +85,9 @@ export function detailLines(prediction: Prediction): string[] {
     ...(ranks > 1 && (prediction.tradeOff?.budget || prediction.sharding !== 'None')
       ? [row('sharding', shardingText(prediction))]
       : []),
+    ...(whyOrderGainsNothing === undefined
+      ? []
+      : [row('order', `FIFO order is as fast, because ${whyOrderGainsNothing}`)]),
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
   ];
@@ -193,12 +163,16 @@ function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
   return unknown;
 }
 
-export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
-  const { name, settings, engine, peakBytes, baseBytes, scaling, ...others } = prediction;
+export function predictionEvent(
+  prediction: Prediction,
+  keep = 0,
+  minimum?: MinimumSize,
+  compared?: readonly Size[],
+): object {
+  const { name, settings, engine, peakBytes, baseBytes, memoryPlan, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, recycling, hostBytes: _, ...rest } = others;
   // Without the number of steps, a script could mistake the cost of the nominal steps for that of the job.
-  const withCost = (world: Scaling['worlds'][number]) =>
-    prediction.steps === undefined ? world : { ...world, cost: costAtSize(prediction, world) };
+  const worlds = compared?.map((size) => (prediction.steps === undefined ? { ...size, cost: undefined } : size));
   return {
     event: 'planned',
     job: name,
@@ -211,6 +185,7 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       allocatedBytes,
       plannedReuseBytes: reusedBytes,
       ...recycling,
+      ...(memoryPlan && { plan: memoryPlan }),
       readAheadBytes,
       ...(memoryAccount && { account: memoryAccount }),
       podRequestBytes: podRequestBytes(prediction),
@@ -220,6 +195,6 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
     ...(minimum !== undefined && {
       atMinReplicas: typeof minimum === 'string' ? { problem: minimum } : predictionEvent(minimum, keep),
     }),
-    ...(scaling && { worlds: scaling.worlds.map(withCost) }),
+    ...(worlds && { worlds }),
   };
 }

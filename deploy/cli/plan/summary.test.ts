@@ -12,6 +12,7 @@ const prediction = {
   settings: { device: 'gpu', precision: 'bfloat16' },
   gpu: { name: 'h100', memoryBytes: 79 * gib, isAssumed: true },
   peakBytes: 60 * gib,
+  memoryPlan: { budgetBytes: 71 * gib, techniques: 'Optimizer sharding', slowdown: 1, recycles: true },
   hostBytes: 10 * gib,
 } as Prediction;
 const forecast: Forecast = {
@@ -31,26 +32,25 @@ describe('summaryLines', () => {
   it('leads with whether the job fits, its times and its limit, and names what is assumed', () => {
     assert.deepEqual(summaryLines(prediction, forecast), [
       'chat fits on 4 workers with 8 × H100 (assumed; name yours with --gpu), in 60.0 GiB of 71.0 GiB per rank',
-      '  step      about 12.0 s, of which 10.0 s waiting',
+      '  step      about 12.0 s, of which 10.0 s exposed communication',
       '  job       about 2 h 0 min and 64 GPU hours for 600 steps, plus startup, validation and checkpoints',
       '  limit     the network, at 25 Gbit/s per node (assumed; set communication.bandwidth)',
       '            1 worker would be faster (1.5×): about 8.00 s per step.',
-      '  plan      Optimizer sharding',
+      '  memory    60.0 GiB predicted peak per rank, budget 71.0 GiB; Optimizer sharding',
     ]);
   });
 
   it('ends with what the two techniques give the job', () => {
-    const whyOrderGainsNothing = 'the job is sharded';
     const schedule = {
       order: 'Priority',
+      computeSeconds: 2,
       prioritySeconds: 12,
-      withoutOverlapSeconds: 13,
-      whyOrderGainsNothing,
+      withoutOverlapSeconds: 14.5,
     } as const;
     const recycling = { withRecyclingBytes: 60 * gib, withoutRecyclingBytes: 90 * gib };
     assert.deepEqual(summaryLines({ ...prediction, recycling }, { ...forecast, schedule }).slice(-2), [
-      '  schedule  predicted step: 12.0 s as planned, 13.0 s without overlap; the order gains nothing, because the job is sharded',
-      '  recycling predicted peak: 60.0 GiB with memory recycling, 90.0 GiB without, if nothing is recomputed',
+      '  overlap   predicted: 20 % of 12.5 s of communication is hidden in both passes, with the weights sent in the order of use, so a step takes 12.0 s instead of 14.5 s without overlap',
+      '  memory    60.0 GiB predicted peak per rank, budget 71.0 GiB; Optimizer sharding; recycling saves 33 % of a predicted 90.0 GiB',
     ]);
   });
 

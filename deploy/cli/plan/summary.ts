@@ -1,6 +1,6 @@
 import {
-  describeRecycling,
-  describeSchedules,
+  describeMemory,
+  describeOverlap,
   formatBitRate,
   formatBytes,
   formatCount,
@@ -13,8 +13,10 @@ import { costOf, formatHours, nominalSteps } from './cost.ts';
 
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
-  const { assumption } = prediction.gpu ?? {};
-  const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
+  const { peakBytes, memoryPlan, recycling, gpu } = prediction;
+  const { assumption } = gpu ?? {};
+  const waiting =
+    exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} exposed communication`;
   const alternative = (text: string, { hostBytes }: { hostBytes: number }) =>
     row('', hostBytes > podMemoryBytes ? `${text} A pod then needs ${memoryRequest(hostBytes)} of host memory.` : text);
   const fit = [verdict(prediction, forecast), ...(assumption === undefined ? [] : [row('assumed', assumption)])];
@@ -30,9 +32,8 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
     ...sentencesOf(advice)
       .slice(1)
       .map((sentence) => row('', sentence)),
-    row('plan', forecast.strategy),
-    ...(forecast.schedule === undefined ? [] : [row('schedule', describeSchedules(forecast.schedule))]),
-    ...(prediction.recycling === undefined ? [] : [row('recycling', describeRecycling(prediction.recycling))]),
+    ...(forecast.schedule === undefined ? [] : [row('overlap', describeOverlap(forecast.schedule))]),
+    row('memory', describeMemory({ peakBytes, plan: memoryPlan, recycling }, 'predicted')),
   ];
 }
 
@@ -55,15 +56,22 @@ export function podRequestBytes({ hostBytes, ranks, workers }: Prediction): numb
   return (hostBytes * ranks) / workers;
 }
 
-function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinity }: Forecast): string {
+/** For example `80Gi of host memory per pod, but has 64Gi`. Undefined if a pod has enough. */
+export function hostShortage(prediction: Prediction, { podMemoryBytes = Infinity }: Forecast): string | undefined {
+  const neededBytes = podRequestBytes(prediction);
+  if (neededBytes <= podMemoryBytes) return undefined;
+  return `${memoryRequest(neededBytes)} of host memory per pod, but has ${memoryRequest(podMemoryBytes)}`;
+}
+
+function verdict(prediction: Prediction, forecast: Forecast): string {
+  const { budgetBytes } = forecast;
   const { name, workers, ranks, gpu, settings, peakBytes } = prediction;
   const devices = settings.device === 'cpu' ? '' : ` with ${ranks / workers} × ${gpu?.name.toUpperCase() ?? 'GPU'}`;
   const machine = `${formatCount(workers, 'worker')}${devices}`;
   const assumption = gpu?.isAssumed ? ' (assumed; name yours with --gpu)' : '';
   const memory = `${formatBytes(peakBytes)}${budgetBytes === undefined ? '' : ` of ${formatBytes(budgetBytes)}`} per rank`;
-  const neededBytes = podRequestBytes(prediction);
-  if (neededBytes <= podMemoryBytes) return `${name} fits on ${machine}${assumption}, in ${memory}`;
-  const shortage = `${memoryRequest(neededBytes)} of host memory per pod, but has ${memoryRequest(podMemoryBytes)}`;
+  const shortage = hostShortage(prediction, forecast);
+  if (shortage === undefined) return `${name} fits on ${machine}${assumption}, in ${memory}`;
   return `${name} needs ${shortage}; otherwise it fits on ${machine}${assumption}, in ${memory}`;
 }
 

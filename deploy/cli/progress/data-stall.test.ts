@@ -9,6 +9,7 @@ describe('the report of a job', () => {
       worldSize: dataSeconds.length,
       weightsDigest: 'a',
       trained: { steps: 10, seconds: 4, dataSeconds: waited },
+      stepTime: { steps: 10, seconds: 0.4, parts: {} },
       communication: { bytesByCollective: {}, bucketsByCollective: {} },
       memory: {},
     }));

@@ -4,7 +4,7 @@ import { type FailureClass, failureMessages, linkDown } from '@hayate/crds/exit-
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
-import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-report.ts';
+import type { FinalReport, LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-report.ts';
 import type { LogLine } from './worker-log.ts';
 
 export interface JobState {
@@ -211,6 +211,16 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   if (validation === undefined) return { state, events };
   const validated = observeValidation(state, { ...validation, isBest: best?.step === validation.step });
   return { state: validated.state, events: [...events, ...validated.events] };
+}
+
+/** Returns what a job would have printed while it ran, if it has ended before its progress was read. */
+export function missedEvents(state: JobState, { data, initialWeights, mlflowRun }: FinalReport): JobEvent[] {
+  const { name: job } = state;
+  const events: JobEvent[] = [];
+  if (initialWeights && !state.initialWeights) events.push({ event: 'initialWeights', job, messages: initialWeights });
+  if (data && !state.data) events.push({ event: 'data', job, messages: data });
+  if (mlflowRun && state.report?.mlflowRun !== mlflowRun) events.push({ event: 'mlflow', job, url: mlflowRun });
+  return events;
 }
 
 const warningTypes = new Set<string>([

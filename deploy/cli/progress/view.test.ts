@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import type { FinalReport, WorkerReport } from '@hayate/crds/worker-report.ts';
+import type { WorkerReport } from '@hayate/crds/worker-report.ts';
 import { textOutput } from '../output.ts';
 import { initialState, type JobState, lastRootCause, observeJob, observeReport } from './job-state.ts';
-import { finishedEvent, type JobResult, nextSteps, reportLines } from './report.ts';
 import { bar, eventLines, plainProgress, progressLine } from './view.ts';
 
 const job = (status: TrainingJobStatus = {}): TrainingJob =>
@@ -77,7 +76,9 @@ describe('progressLine', () => {
     const write = (text: string) => {
       written += text;
     };
-    const output = textOutput({ isTerminal: false, write, columns: () => 80, now: () => 0, cwd: '/' } as never);
+    const output = textOutput({ isTerminal: false, write, columns: () => 80, now: () => 0, cwd: '/' } as never, {
+      jobCount: 1,
+    });
     const early = { ...running, report: report(12) };
     output.tick([{ ...early, phase: 'Starting' }]);
     assert.equal(written, '');
@@ -90,6 +91,11 @@ describe('progressLine', () => {
     assert.equal(bar(1), '█'.repeat(20));
     assert.equal(bar(0.03), `▋${'░'.repeat(19)}`);
     assert.equal(bar(7), '█'.repeat(20));
+  });
+
+  it('says nothing about communication with one rank', () => {
+    const { state } = observeReport(running, 'u1', report(1, { stepSeconds: 1, exposedCommunicationSeconds: 0 }));
+    assert.equal(plainProgress(state), 'mnist: step 1/400');
   });
 
   it('has a plain-text form for logs', () => {
@@ -130,13 +136,6 @@ describe('initial weights', () => {
     const { state, events } = observeReport(running, 'u1', first);
     assert.deepEqual(eventLines(events[0]!, state), [`mnist: ${messages[0]}`, `  ${messages[1]}`]);
     assert.deepEqual(observeReport(state, 'u1', first).events, []);
-  });
-
-  it('appear in the final report, in full if they were not printed earlier', () => {
-    const ranks = [rank(0, { initialWeights: messages })];
-    const printed = { ...succeeded, initialWeights: messages };
-    assert.match(reportLines(result({ ranks })).join('\n'), /start +WARNING: only 1 .*\n +randomly initialized/);
-    assert.match(reportLines(result({ ranks, state: printed })).join('\n'), /start +WARNING: only 1 .*\n +validation/);
   });
 });
 
@@ -200,276 +199,5 @@ describe('observeJob', () => {
     const lost = { ...failure, class: 'peerLost', rank: 0, time: '2025-12-31T23:59:59Z' };
     assert.equal(lastRootCause([lost, failure, { ...failure, attempt: 0, rank: 3 }])?.rank, 2);
     assert.equal(lastRootCause([]), undefined);
-  });
-});
-
-const rank = (number: number, more: Partial<FinalReport> = {}): FinalReport => ({
-  rank: number,
-  worldSize: 4,
-  steps: 400,
-  loss: 0.0719,
-  validation: { step: 400, metrics: { loss: 0.0812, accuracy: 0.9787 } },
-  weightsDigest: '13703473a104a46fcdbfc0dc',
-  engine: 'wasm',
-  device: 'cpu',
-  precision: 'float32',
-  seconds: 40,
-  trained: { steps: 400, seconds: 40, dataSeconds: 0 },
-  communication: {
-    bytesByCollective: { 'one-shot': 37_958_451, 'two-shot': 0 },
-    bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
-    exposedSeconds: 4 + number,
-    reasons: ['bucket 0: one-shot, since it is small'],
-  },
-  memory: {
-    predictedPeakBytes: 6_962_544,
-    measuredPeakBytes: 6_962_544,
-    withRecyclingBytes: 6_962_544,
-    withoutRecyclingBytes: 18_664_652,
-  },
-  ...more,
-});
-const succeeded = observeJob(running, job({ phase: 'Succeeded', attempt: 1 })).state;
-const result = (more: Partial<JobResult> = {}): JobResult => ({
-  state: succeeded,
-  seconds: 44.3,
-  message: '',
-  ranks: [0, 1, 2, 3].map((r) => rank(r)),
-  unreadable: [],
-  ...more,
-});
-
-describe('reportLines', () => {
-  it('shows accuracy, weights, all-reduce traffic, exposed communication, memory and restarts', () => {
-    assert.deepEqual(reportLines(result()), [
-      'mnist finished in 44.3 s: 97.9 % accuracy on validation data',
-      '',
-      '  training    400 steps of 256 samples, 100 ms per step, last loss 0.0719 (engine wasm)',
-      '  validation  loss 0.0812, accuracy 97.9 %',
-      '  weights     13703473a104a46f, identical on all 4 ranks',
-      '  all-reduce  one-shot 36.2 MiB in 2 buckets (rank 0)',
-      '              17.5 ms exposed communication per step (17.5 % of the time); rank 3 waited longest',
-      '  memory      6.64 MiB peak, exactly as planned',
-      '  recycling   predicted peak: 6.64 MiB with memory recycling, 17.8 MiB without, if nothing is recomputed',
-      '  restarts    none',
-    ]);
-  });
-
-  it('shows the data of a job that finished before its progress was read', () => {
-    const data = ['training data: 9 kept', 'validation data: 1 kept'];
-    const ranks = [rank(0, { data })];
-    assert.match(reportLines(result({ ranks })).join('\n'), /datasets +training data: 9 kept\n +validation data/);
-    assert.doesNotMatch(reportLines(result({ ranks, state: { ...succeeded, data } })).join('\n'), /kept/);
-  });
-
-  it('quotes a completion before and after training, without control characters', () => {
-    const completion = { prompt: 'Hi', before: ' \u001b[2J\u009b', after: 'Hello.\nBye.\n' };
-    const text = reportLines(result({ ranks: [rank(0, { completion })] })).join('\n');
-    assert.ok(
-      text.includes('prompt      "Hi"\n  before      "\\u001b[2J\ufffd"\n  after       "Hello.\\nBye."\n'),
-      text,
-    );
-  });
-
-  it('compares the schedules', () => {
-    const schedule = { order: 'Priority', prioritySeconds: 2, withoutOverlapSeconds: 3 } as const;
-    const ranks = [rank(0, { communication: { ...rank(0).communication, schedule } })];
-    assert.match(
-      reportLines(result({ ranks })).join('\n'),
-      /schedule +predicted step: 2\.00 s as planned, 3\.00 s without/,
-    );
-  });
-
-  it('claims no saving of recycling unless the report has both peaks', () => {
-    const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, withoutRecyclingBytes: 1024 };
-    assert.doesNotMatch(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /recycling/);
-  });
-
-  it('flags diverged weights, missing reports and unplanned memory', () => {
-    const differ = reportLines(result({ ranks: [rank(0), rank(1, { weightsDigest: 'ffff' })] })).join('\n');
-    assert.match(differ, /weights {5}DIFFER between ranks: rank 0 13703473a104, rank 1 ffff/);
-    const missing = reportLines(result({ ranks: [rank(0)] })).join('\n');
-    assert.match(missing, /the same on 1 of 4 ranks; the others left no report/);
-    const memory = { predictedPeakBytes: 1024, measuredPeakBytes: 2048, withoutRecyclingBytes: 4096 };
-    assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /2\.00 KiB peak, planned 1\.00 KiB/);
-  });
-
-  it('tells an unreadable report from a missing one', () => {
-    assert.match(reportLines(result({ ranks: [] })).join('\n'), /its workers left no report$/);
-    const unreadable = ['cannot read 1.json: why', 'cannot read 2.json: why', 'cannot read 3.json: why'];
-    for (const ranks of [[], [rank(0)]]) {
-      const printed = reportLines(result({ ranks, unreadable })).join('\n');
-      assert.match(printed, /reports +cannot read 1.json: why\n +2 other reports cannot be read either/);
-      assert.doesNotMatch(printed, /left no report/);
-    }
-    assert.partialDeepStrictEqual(finishedEvent(result({ unreadable })), { unreadableReports: unreadable });
-  });
-
-  it('shows GPU memory and precision', () => {
-    const memory = { predictedPeakBytes: 1000, measuredPeakBytes: 1000, withoutRecyclingBytes: 4096 };
-    const onGpu = (number: number, devicePeakBytes: number) =>
-      rank(number, { engine: 'xla', device: 'gpu', precision: 'tf32', memory: { ...memory, devicePeakBytes } });
-    const printed = reportLines(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })).join('\n');
-    assert.match(printed, /\(engine xla on a GPU, matmul precision TF32\)/);
-    assert.match(printed, /1\.07 KiB in the GPU allocator, including workspaces: 10\.0 % above the plan/);
-    assert.match(reportLines(result({ ranks: [onGpu(0, 900)] })).join(), /10\.0 % below the plan/);
-    const { device, memory: largest } = finishedEvent(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })) as {
-      device: string;
-      memory: { devicePeakBytes: number };
-    };
-    assert.deepEqual([device, largest.devicePeakBytes], ['gpu', 1100]);
-  });
-
-  it('computes the step time from the last attempt, excluding startup', () => {
-    const ranks = [0, 1, 2, 3].map((r) => rank(r, { trained: { steps: 100, seconds: 20, dataSeconds: 0 } }));
-    const printed = reportLines(result({ ranks })).join('\n');
-    assert.match(printed, /400 steps of 256 samples, 200 ms per step/);
-    assert.match(printed, / {14}70\.0 ms exposed communication per step \(35\.0 % of the time\)/);
-  });
-
-  it('says nothing about communication if the last attempt has only validated', () => {
-    const ranks = [0, 1].map((r) => rank(r, { trained: { steps: 0, seconds: 0, dataSeconds: 0 } }));
-    assert.doesNotMatch(reportLines(result({ ranks })).join('\n'), /all-reduce|communication/);
-  });
-
-  it('shows the best step and the reason for early stopping', () => {
-    const best = { step: 300, metrics: { loss: 0.0712, accuracy: 0.9791 } };
-    const stoppedEarly = 'no lower loss on validation data since step 300';
-    const state = { ...succeeded, totalSteps: 1000 };
-    const printed = reportLines(result({ state, ranks: [rank(0, { best, stoppedEarly })] }));
-    assert.deepEqual(printed.slice(3, 6), [
-      '  validation  loss 0.0812, accuracy 97.9 %',
-      '              best after step 300: loss 0.0712, accuracy 97.9 %',
-      '  stopped     early, after 400 of 1,000 steps: no lower loss on validation data since step 300',
-    ]);
-  });
-
-  it('does not call the model of step 0 the best', () => {
-    const best = { step: 0, metrics: { loss: 0.05 } };
-    const text = reportLines(result({ ranks: [rank(0, { best, model: '/models/mnist' })] })).join('\n');
-    assert.match(text, /\n +before training: loss 0\.05\n/);
-    assert.doesNotMatch(text, /best/);
-  });
-
-  it('says who caused the last restart', () => {
-    const failure = {
-      attempt: 1,
-      class: 'killed',
-      rank: 2,
-      reason: 'Error',
-      message: '',
-      time: '2026-01-01T00:00:00Z',
-    };
-    const state = { ...succeeded, restarts: 1, failures: [failure] };
-    assert.equal(reportLines(result({ state })).at(-1), '  restarts    1; last cause: rank 2 was killed by a signal');
-  });
-
-  it('says why a job failed', () => {
-    const failed = { ...succeeded, phase: 'Failed' as const };
-    assert.deepEqual(reportLines(result({ state: failed, message: 'gave up after 10 restarts', ranks: [] })), [
-      'mnist failed after 44.3 s: gave up after 10 restarts',
-    ]);
-  });
-
-  it('compares the last recorded step with its lower bound, and names the largest cause', () => {
-    const printed = (causes: Record<string, number>) => {
-      const communication = { ...rank(0).communication, limits: { stepLowerBoundSeconds: 0.1, causes } };
-      return reportLines(result({ ranks: [rank(0, { communication }), rank(1)] })).join('\n');
-    };
-    assert.match(
-      printed({ copies: 0.001, straggler: 0.018, other: 0.001 }),
-      /waited longest\n +the last recorded step took 1\.20 times its lower bound; main cause: straggler rank/,
-    );
-    assert.match(printed({ other: 0.0005 }), /within 1 % of its lower bound/);
-  });
-});
-
-describe('nextSteps', () => {
-  it('offers to export the best model if that is not the last', () => {
-    const printed = (bestStep: number) => {
-      const validation = { step: 30, metrics: {} };
-      const fineTuned = { isAdapter: true, isCausal: false };
-      const ranks = result().ranks.map((rank) => ({
-        ...rank,
-        fineTuned,
-        validation,
-        best: { ...validation, step: bestStep },
-      }));
-      return nextSteps('run', 'runs/a', [result({ ranks })]).join('\n');
-    };
-    assert.match(printed(10), /npx hayate export mnist --merge --best\n.*of step 10/);
-    assert.match(printed(0), /export mnist --merge\n.*training did not help/);
-    assert.match(printed(30), /npx hayate export mnist --merge\n\n/);
-  });
-
-  it("points TensorBoard at the shared volume for run and at the run's volume for start", () => {
-    const printed = (kind: 'start' | 'run') => nextSteps(kind, `.hayate/runs/${kind}-1`, []).join('\n');
-    assert.match(printed('run'), /tensorboard --logdir \.hayate\/volume\/checkpoints\n/);
-    assert.match(printed('start'), /tensorboard --logdir \.hayate\/runs\/start-1\/volume\/checkpoints\n/);
-  });
-
-  it('ends with the URL of the training report', () => {
-    const tuned = (isAdapter: boolean, isCausal: boolean, directory: string) =>
-      nextSteps(
-        'run',
-        directory,
-        [result({ ranks: [rank(0, { fineTuned: { isAdapter, isCausal } })] })],
-        directory.startsWith('.hayate'),
-      ).slice(0, 3);
-    assert.deepEqual(tuned(true, true, '.hayate/runs/1'), [
-      'To export and serve mnist',
-      '  npx hayate export mnist --merge',
-      '  vllm serve ./mnist --served-model-name mnist',
-    ]);
-    assert.deepEqual(tuned(false, false, 'a b/runs/1'), ['To export mnist', "  npx hayate export 'a b/runs/1'", '']);
-    const left = result({ ranks: [rank(0, { model: '/runs/a b/models/default/mnist' }), rank(1)] });
-    assert.equal(nextSteps('run', 'runs/a b', [left]).at(-1), '  file:///runs/a%20b/models/default/mnist/index.html');
-    assert.ok(!nextSteps('run', 'runs/a b', [result()]).join('\n').includes('file:'));
-  });
-});
-
-describe('finishedEvent', () => {
-  it('has the fields that benchmarks read, with maxima over ranks', () => {
-    assert.deepEqual(finishedEvent(result()), {
-      event: 'finished',
-      job: 'mnist',
-      namespace: 'default',
-      phase: 'Succeeded',
-      message: '',
-      seconds: 44.3,
-      steps: 400,
-      initialWeights: null,
-      data: null,
-      loss: 0.0719,
-      accuracy: 0.9787,
-      validation: { step: 400, metrics: { loss: 0.0812, accuracy: 0.9787 } },
-      best: null,
-      completion: null,
-      stoppedEarly: null,
-      ranks: [0, 1, 2, 3].map((r) => ({ rank: r, weightsDigest: '13703473a104a46fcdbfc0dc' })),
-      communication: {
-        slowdown: null,
-        bytesByCollective: { 'one-shot': 37_958_451, 'two-shot': 0 },
-        bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
-        exposedSeconds: 7,
-        network: null,
-        networkBytes: null,
-        reasons: ['bucket 0: one-shot, since it is small'],
-        schedule: null,
-      },
-      memory: {
-        predictedPeakBytes: 6_962_544,
-        measuredPeakBytes: 6_962_544,
-        withRecyclingBytes: 6_962_544,
-        withoutRecyclingBytes: 18_664_652,
-        devicePeakBytes: null,
-        host: null,
-      },
-      warnings: [],
-      restarts: 0,
-      engine: 'wasm',
-      device: 'cpu',
-      precision: 'float32',
-    });
   });
 });

@@ -87,12 +87,13 @@ function fields(state: JobState): string[] {
     parts.push(`epoch ${epoch}/${state.epochs}`);
   }
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
-  if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);
+  if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s with padding`);
   else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);
   if (report.remainingSeconds !== undefined) parts.push(`${formatRoundedSeconds(report.remainingSeconds)} left`);
   if (report.modelFlopsUtilization !== undefined) parts.push(`MFU ${digits(100 * report.modelFlopsUtilization)} %`);
   const { exposedCommunicationSeconds: waited } = report;
-  if (waited !== undefined) {
+  // A single rank reports 0.
+  if (waited) {
     const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : '';
     parts.push(`exposed comm ${formatSeconds(waited)}${share}`);
   }

@@ -19,7 +19,8 @@ import { jsonOutput, type Output, type Terminal, textOutput } from '../output.ts
 import { withComparison, withResults } from '../progress/comparison.ts';
 import { type FollowedJob, followJobs } from '../progress/follow.ts';
 import { isFinished, type JobState, lastRootCause } from '../progress/job-state.ts';
-import { exitStatus, exportCommands, findResult, type JobResult, resultOf } from '../progress/report.ts';
+import { exportCommands } from '../progress/next-steps.ts';
+import { exitStatus, findResult, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf, contextFlags, describeNamespace } from './access.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { checkPrerequisites } from './prerequisites.ts';
@@ -47,7 +48,8 @@ export async function submit(
   const access = accessOf(env, request.context);
   const namespace = request.namespace ?? access.namespace ?? 'default';
   const submissions = prepareAll(request.jobs, namespace);
-  const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
+  const text = { jobCount: request.jobs.length, isVerbose: request.verbose };
+  const output = request.json ? jsonOutput(terminal) : textOutput(terminal, text);
   for (const { notices } of submissions) for (const notice of notices) output.notice(notice);
   const { kubeconfig } = access;
   const client = new KubeClient({ kubeconfig, clock: systemClock, random: Math.random, userAgent: 'hayate-submit' });

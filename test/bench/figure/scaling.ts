@@ -4,10 +4,10 @@
  */
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';
-import type { Scaling } from '../../../worker/inspect/prediction.ts';
+import type { PlannedSize } from '@hayate/cli/plan/sizes.ts';
 import { colors, heading, note, round, text, writeFigure } from './svg.ts';
 
-type World = Scaling['worlds'][number];
+type World = PlannedSize;
 
 const root = path.resolve(import.meta.dirname, '../../..');
 /** AlexNet's measured step on one H200, with 128 images in TF32. See docs/benchmarks.md. */
@@ -27,7 +27,7 @@ function predictWorlds(): World[] {
   const args = [
     ['plan', 'deploy/examples/gpu/resnet50.yaml', ...settings.flatMap((setting) => ['--set', setting])],
     ['--gpu', 'h200', '--step-ms', String(stepMs), '--world-size', '1,2,4,8,16,24,32,48,64', '--gpus-per-node', '8'],
-    ['--bandwidth', `${gigabitsPerNode}Gbit/s`, '--latency', '10us', '--json'],
+    ['--bandwidth', `${gigabitsPerNode}Gbit/s`, '--latency', '10us', '--scale-batch', '--json'],
   ].flat();
   const output = execFileSync(process.execPath, ['deploy/cli/hayate.js', ...args], { cwd: root, encoding: 'utf8' });
   return (JSON.parse(output) as { worlds: World[] }).worlds;

@@ -55,10 +55,12 @@ describe('dashboard queries @e2e', () => {
     if (promtool === undefined) skipTest(this, prometheusMissing);
     const [slow, waiting] = ['slow', 'waiting'].map((name) => `namespace="n",job_name="${name}"`);
     const series = {
-      [`hayate_step_seconds_count{${slow}}`]: '0+60x10',
-      [`hayate_step_seconds_sum{${slow}}`]: '0+60x10',
-      [`hayate_data_wait_seconds_sum{${slow}}`]: '0+45x10',
-      [`hayate_exposed_communication_seconds_sum{${slow}}`]: '0+7.5x10',
+      [`hayate_step_seconds_count{${slow},rank="0"}`]: '0+60x10',
+      [`hayate_step_seconds_sum{${slow},rank="0"}`]: '0+60x10',
+      [`hayate_data_wait_seconds_sum{${slow},rank="0"}`]: '0+30x10',
+      [`hayate_exposed_communication_seconds_sum{${slow},rank="0"}`]: '0+7.5x10',
+      [`hayate_compute_seconds_total{${slow},rank="0",part="backward"}`]: '0+15x10',
+      [`hayate_exposed_communication_seconds_sum{${slow},rank="1"}`]: '0+50x10',
       [`hayate_communication_bytes_total{${slow},instance="a",link="network",content="weights"}`]: '0+1500x10',
       [`hayate_communication_bytes_total{${slow},instance="a",link="pod",content="weights"}`]: '0+60000x10',
       [`hayate_network_bandwidth_bytes_per_second{${slow},instance="a"}`]: '100x10',
@@ -70,11 +72,12 @@ describe('dashboard queries @e2e', () => {
       [`hayate_job_state_seconds{${waiting},state="Recovering"}`]: '0+60x10',
       [`hayate_job_state_seconds{${waiting},state="Queued"}`]: '0+60x10',
     };
-    const expect = (name: string, title: string, values: number[], labels = '{}') => {
+    const expect = (name: string, title: string, values: number[], firstLabels = '{}') => {
       const dashboard = all.get(name)!;
       const { targets } = dashboard.panels.find((panel) => panel.title === title)!;
       return values.map((value, at) => {
         const query = interpolate(targets[at]!.expr, dashboard, { namespace: 'n', job: 'slow', from: 0, to: 600 }, 240);
+        const labels = at === 0 ? firstLabels : '{}';
         return { expr: `round(1000 * (${query}))`, eval_time: '10m', exp_samples: [{ labels, value: 1000 * value }] };
       });
     };
@@ -82,7 +85,7 @@ describe('dashboard queries @e2e', () => {
       interval: '1m',
       input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
       promql_expr_test: [
-        ...expect('job', 'Step time', [0.125, 0.75, 0.125]),
+        ...expect('job', 'Step time', [0.25, 0.5, 0.125, 0.125], '{part="backward"}'),
         ...expect('job', 'Network utilization', [0.25], '{content="weights"}'),
         ...expect('fleet', 'Goodput', [0.5]),
         ...expect('fleet', 'GPUs held while not training', [3], '{namespace="n"}'),

@@ -65,7 +65,7 @@ describe('A job on a real cluster', () => {
   });
 
   it('runs a program uploaded by `hayate submit` and prints the usual report', async () => {
-    const submit = () => run('npx', ['hayate', 'submit', path.join(examples, 'custom-program.yaml')]);
+    const submit = () => run('npx', ['hayate', 'submit', path.join(examples, 'custom-program.yaml'), '--verbose']);
     assert.match(await submit(), /weights +[0-9a-f]{16}, identical on all 2 ranks/);
     assert.match(await submit(), /custom-program has already finished/);
   });

@@ -58,8 +58,10 @@ const [submit, kill, talk, cleanUp] = blocks.slice(-4) as [string, string, strin
 const [submitted] = await Promise.all([shell(submit), shell(kill)]);
 assert.match(
   submitted,
-  /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks[^]*sharding +Full\n +restarts +1;/,
+  /training on 2 workers \(attempt 2\)[^]* on 2 ranks[^]*validation[^]*memory +.*Full sharding.*\n +restarts +1;/,
 );
+// The summary has this row only if a rank's weights differ or its report is missing.
+assert.doesNotMatch(submitted, /^ {2}weights /m);
 assert.match(submitted, /training report, with the bucket's credentials:/);
 const answer = await shell(talk);
 assert.ok(answer.endsWith(tutorialBlocks(tutorial, 'text')[0]!), answer);
@@ -78,5 +80,6 @@ for (const [name, dashboard] of dashboards())
 const guide = readFileSync(new URL('../../../docs/guides/multi-node.md', import.meta.url), 'utf8');
 const [, check = ''] = /only on CPUs:\s+```\n(.*?)```/s.exec(guide) ?? [];
 const report = await shell(check.replace('deploy/', 'node_modules/hayate/deploy/'));
-assert.match(report, /The loss should fall[^]*tokens\/s, last loss 1\.[345][^]*identical on all 4 ranks/);
+assert.match(report, /The loss should fall[^]*on 4 ranks, .* tokens\/s with padding, last loss 1\.[345]/);
+assert.doesNotMatch(report, /^ {2}weights /m);
 await shell(cleanUp);

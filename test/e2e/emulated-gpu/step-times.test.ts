@@ -70,6 +70,12 @@ describe('step times on emulated GPUs, with clipping, micro-batches and a masked
       const last = leastDelayed(samples.slice(-third));
       const missingShare = (last.missingSeconds - first.missingSeconds) / (last.wallSeconds - first.wallSeconds);
       assert.ok(Math.abs(missingShare) < 0.05, JSON.stringify({ missingShare, first, last }));
+
+      const final = await scrapeUntil(workers, () => true);
+      const computed = final.sum('hayate_compute_seconds_total', { rank: 0 });
+      const stalled = secondsOf(final, 'data_wait', 0) + secondsOf(final, 'exposed_communication', 0);
+      const total = secondsOf(final, 'step', 0);
+      assert.ok(computed > 0 && computed + stalled < 1.05 * total, JSON.stringify({ computed, stalled, total }));
     });
   }
 });

@@ -157,6 +157,15 @@ const checks: Record<string, Check | string> = {
       assert.ok(stalled < total && total < seconds.sinceStart, JSON.stringify({ stalled, total, seconds }));
     }
   },
+  hayate_compute_seconds_total: (name, { scrape, job }) => {
+    // The ranks stand still after a drain, so the device has reported all its work.
+    for (const rank of range(job.worldSize)) {
+      const secondsIn = (part: string) => scrape.sum(`hayate_${part}_seconds_sum`, { rank });
+      const busy = secondsIn('step') - secondsIn('data_wait') - secondsIn('exposed_communication');
+      const computed = scrape.sum(name, { rank });
+      assert.ok(0 < computed && computed <= busy, JSON.stringify({ computed, busy }));
+    }
+  },
   hayate_data_wait_seconds: (name, { scrape, before, job }) => {
     // A rank begins to wait at the gate shortly after it has reported the validation, and so misses some of the time.
     for (const rank of range(job.worldSize)) {

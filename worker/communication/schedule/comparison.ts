@@ -15,7 +15,7 @@ export interface OrderedJob {
 /** Explains why `communication.order` cannot affect a job on any network. Undefined if the order can matter. */
 export function orderObstacle(job: OrderedJob): string | undefined {
   if (job.worldSize === 1) return 'the job has only one rank';
-  if (job.isSharded) return 'the job is sharded, and sends in a fixed order';
+  if (job.isSharded) return 'a sharded job always sends first what is needed first';
   if (job.clipsByGlobalNorm) return 'the job clips gradients, so its update waits for all of them';
   if (job.skipsNonFiniteSteps) return 'training.maxSkippedSteps makes the update wait for all gradients';
   return job.gradientBuckets === 1 ? 'all gradients fit into one bucket' : undefined;
@@ -51,7 +51,8 @@ export function compareSchedules(
     prioritySeconds,
     ...(!isSharded && { fifoSeconds }),
     withoutOverlapSeconds: secondsIn('FIFO', withoutOverlap(operations)),
-    ...(reason !== undefined && { whyOrderGainsNothing: reason }),
+    computeSeconds: computeSecondsOf(operations),
+    ...(reason !== undefined && !isSharded && { whyOrderGainsNothing: reason }),
   };
 }
 

@@ -22,6 +22,7 @@ const reducedBucket = z.object({
   /** When the bucket's last gradient was ready. */
   readyMs: ms,
   startMs: ms,
+  /** A small bucket on a CPU ends once it is sent. Its sum is formed when it is needed. */
   endMs: ms,
   /** Time spent on this bucket between `startMs` and `endMs`, excluding preemptions. */
   busyMs: z.number(),

@@ -266,16 +266,20 @@ export function report(
   ];
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const unused = isHeldOut ? [] : corpus.unused.map((each) => quoted(each.slice(0, 48)));
-  const parts = [
-    `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
-    options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
-    `${formatCount(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
-    note,
-    ...others.map(([remark, number]) => `${formatCount(number, 'row')} ${remark}`),
-    trainedRows > 0 && `${formatCount(trainedRows, 'row')} also in the training data`,
-    trainedPrompts > 0 && `${formatCount(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
-    unused.length > 0 && `not used: ${unused.join(', ')}`,
-  ];
+  const messageWith = (size: string) =>
+    [
+      `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
+      options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
+      size,
+      note,
+      ...others.map(([remark, number]) => `${formatCount(number, 'row')} ${remark}`),
+      trainedRows > 0 && `${formatCount(trainedRows, 'row')} also in the training data`,
+      trainedPrompts > 0 && `${formatCount(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
+      unused.length > 0 && `not used: ${unused.join(', ')}`,
+    ]
+      .filter(Boolean)
+      .join('; ');
+  const samples = formatCount(numSamples, 'sample');
   const loss = ([fate, number]: [string, number]) =>
     `${formatInteger(number)} of ${units} ${number === 1 ? 'was' : 'were'} ${fate}`;
   const losses = Object.entries({ cut, dropped }).filter(([, number]) => number > 0);
@@ -289,7 +293,8 @@ export function report(
     warning,
   ].filter(Boolean);
   dataScope().summaries.set(`${name} ${corpus.checksum}`, {
-    message: parts.filter(Boolean).join('; '),
+    message: messageWith(`${samples} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`),
+    messageIfPacked: messageWith(`${samples} of up to ${formatInteger(sequenceLength)} tokens`),
     warning: warnings.length > 0 ? `${name}: ${warnings.join('; ')}` : undefined,
     sample: isHeldOut ? undefined : marked(first(), tokenizer),
   });

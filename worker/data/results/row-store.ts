@@ -68,6 +68,7 @@ export class RowStore implements Disposable {
   readonly #isTrained: IsTrained | undefined;
   /** The rows of an evaluation, by whether the model has trained on them. */
   readonly #groups = new Map<boolean | null, { count: number; metrics: RowMetrics }>();
+  #count = 0;
   #lastSource = 1;
   #lastRowId: number | bigint = 0;
   #maxBytes = 0;
@@ -100,6 +101,7 @@ export class RowStore implements Disposable {
     this.#lastSource = Math.max(this.#lastSource, source);
     this.#maxBytes += Buffer.byteLength(line) + maxGrowthBytes;
     const isFirstPart = this.#store(result, line);
+    this.#count += Number(isFirstPart);
     const isTrained = this.#isTrained?.(hash!);
     if (isTrained === undefined) return;
     if (!this.#groups.has(isTrained)) this.#groups.set(isTrained, { count: 0, metrics: new RowMetrics() });
@@ -132,10 +134,9 @@ export class RowStore implements Disposable {
     }
   }
 
-  /** The numbers of an evaluation's rows. */
+  /** The number of all rows, and of those on which the model of an evaluation has trained. */
   get counts(): Record<'scored' | 'trained', number> {
-    const scored = this.#groups.values().reduce((sum, { count }) => sum + count, 0);
-    return { scored, trained: this.#groups.get(true)?.count ?? 0 };
+    return { scored: this.#count, trained: this.#groups.get(true)?.count ?? 0 };
   }
 
   /**
@@ -158,8 +159,7 @@ export class RowStore implements Disposable {
 
   summary(): RowSummary {
     const worst = this.#select(`ORDER BY loss / tokens DESC, source, position LIMIT ${maxWorstRows}`).toArray();
-    const { count } = this.#database.prepare('SELECT count(*) AS count FROM results').get() as { count: number };
-    return { count, worst, classes: this.#overall.classes };
+    return { count: this.#count, worst, classes: this.#overall.classes };
   }
 
   /** The file that users read: a line of JSON for each row, in the order of the data, and without its texts. */

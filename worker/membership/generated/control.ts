@@ -344,6 +344,8 @@ export interface ValidationReport {
   /** Number of completed steps. */
   readonly step: number;
   readonly measures: readonly MetricSum[];
+  /** Number of samples that the member has evaluated. */
+  readonly samples?: number | undefined;
 }
 
 /** More results of a member's validation rows. They all precede its ValidationReport. */
@@ -2925,7 +2927,7 @@ export const Stop: MessageFns<Stop> = {
 };
 
 function createBaseValidationReport(): ValidationReport {
-  return { step: 0, measures: [] };
+  return { step: 0, measures: [], samples: undefined };
 }
 
 export const ValidationReport: MessageFns<ValidationReport> = {
@@ -2935,6 +2937,9 @@ export const ValidationReport: MessageFns<ValidationReport> = {
     }
     for (const v of message.measures) {
       MetricSum.encode(v!, writer.uint32(18).fork()).join();
+    }
+    if (message.samples !== undefined) {
+      writer.uint32(24).uint32(message.samples);
     }
     return writer;
   },
@@ -2966,6 +2971,14 @@ export const ValidationReport: MessageFns<ValidationReport> = {
             }
 
             message.measures.push(MetricSum.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.samples = reader.uint32();
             continue;
           }
         }

@@ -33,6 +33,7 @@ import { feedSpecs } from '../../data/batch.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { epochsMessages, totalSteps } from '../../data/epochs.ts';
 import { learningWarnings } from '../../data/learning-warnings.ts';
+import { summariesFor } from '../../data/scope.ts';
 import type { OverlapReport } from '../../data/validation-overlap.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
 import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
@@ -254,7 +255,7 @@ class Compute {
     // The built-in programs count their overlap by rows.
     if (compiled.validation && training.program.builtin === undefined && !onlyEvaluates(config))
       this.#overlap = await data?.ask('overlap', feedSpecs(compiled.graph));
-    const summaries = fingerprint?.summaries ?? [];
+    const summaries = summariesFor(fingerprint?.summaries ?? [], compiled.rowPacking !== undefined);
     const split = fingerprint?.split;
     this.#warn('SplitAdjusted', split?.warning);
     const dataProblems = summaries.flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])));
@@ -491,11 +492,13 @@ function readData(
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
 function rank0Info({ model, plan, graph, optimizer }: CompiledTraining): Partial<BuildSummary> {
+  // Without a forward segment, XLA runs both passes as one, and a curve would have nothing to show between its ends.
+  const hasSeveralParts = graph.nodes.some(({ role }) => role === 'forward');
   return {
     model,
     optimizer: describeOptimizer(optimizer),
     layerNames: layerNames(graph),
-    stepMemory: memoryProfile(plan, graph),
+    ...(hasSeveralParts && { stepMemory: memoryProfile(plan, graph) }),
   };
 }
 

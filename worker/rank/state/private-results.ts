@@ -1,5 +1,5 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
-import type { FinalReport } from '@hayate/crds/worker-report.ts';
+import type { FinalReport, ValidationSize } from '@hayate/crds/worker-report.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { privatePageName, rowResultsName } from '../../checkpoint/job-directory.ts';
 import { type RowJudge, trainedRowsProblem } from '../../data/plan/trained-rows.ts';
@@ -45,6 +45,12 @@ export class PrivateResults implements Disposable {
   /** The metrics of each source in the validation after `step`. Empty unless there are several sources. */
   sourcesAt(step: number): SourceMetrics[] {
     return this.#rows?.step === step ? this.#rows.sources : [];
+  }
+
+  /** The size of the validation after `step`, in rows if the program reports them. */
+  sizeAt(step: number, samples: number): ValidationSize {
+    if (this.#rows?.step !== step) return { count: samples, unit: 'sample' };
+    return { count: this.#rows.counts.scored, unit: 'row' };
   }
 
   /** Writes the results of the rows and the private report. Throws StorageError. */

@@ -4,7 +4,8 @@ import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { partsOf } from '../../engine/device-memory.ts';
 import type { Times } from '../../step/step-meter.ts';
 import type { CompilationTotals } from './compilation.ts';
-import { limitsOf, memoryOf, orderSpeedupOf, type Run, sentBytesOf, throughputOf, workDoneBy } from './report.ts';
+import { limitsOf, memoryOf, type Run, sentBytesOf, throughputOf, workDoneBy } from './report.ts';
+import { orderSpeedupOf } from './step-time.ts';
 
 export interface MetricsSource {
   /** Provides the namespace, job name and rank labels of every metric. */
@@ -152,6 +153,12 @@ function trainingMetrics(run: () => Run): Metric[] {
 
 function workMetrics(run: () => Run): Metric[] {
   return [
+    byLabel(
+      'hayate_compute_seconds_total',
+      'Time for which the device has computed in the steps of this attempt, by `part`: `forward`, `backward` with its recomputation, or `update`. A name with `+`, such as `backward+update`, stands for parts that XLA compiles as one.',
+      'part',
+      () => Object.fromEntries(Object.entries(run().lastStep?.workSeconds ?? {}).filter(([, seconds]) => seconds > 0)),
+    ),
     unlabeled(
       'hayate_micro_batches_total',
       'Forward and backward passes that this rank has finished in this attempt.',

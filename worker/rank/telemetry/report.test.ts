@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { describeSchedules } from '../../format.ts';
+import { describeOverlap } from '../../format.ts';
 import { finalReport, type Run, withAdvice, withRecorded, withTrial, workerReport } from './report.ts';
 
 const mib = 2 ** 20;
@@ -23,7 +23,8 @@ describe('the comparison of schedules in the final report', () => {
     rank: 0,
     worldSize: 2,
     settings: {},
-    trained: {},
+    trained: { steps: 1, seconds: 9, dataSeconds: 0 },
+    exposedSeconds: 3,
     validations: [],
     recent: [{ seconds: 9, exposedSeconds: 3 }],
     built: { layerGradients: [mib / 4], operations, sharding: 'None' },
@@ -32,10 +33,10 @@ describe('the comparison of schedules in the final report', () => {
   const predictedMs = (of: Run) =>
     Math.round(1000 * finalReport(of, { seconds: 1 }).communication.schedule!.prioritySeconds);
 
-  it('adds the all-reduce of 1.05 s to the measured computation, preferably that of a recorded step', () => {
+  it('adds the all-reduce of 1.05 s to the measured computation of the mean step', () => {
     assert.equal(predictedMs(run), 6000 + 1050);
     const intervals = (['backward', 'forward'] as const).map((kind) => ({ kind, layer: 1, startMs: 0, endMs: 1000 }));
-    assert.equal(predictedMs(withRecorded(run, { step: 10, intervals, buckets: [] })), 2000 + 1050);
+    assert.equal(predictedMs(withRecorded(run, { step: 10, intervals, buckets: [] })), 6000 + 1050);
   });
 
   it('calls the speedup predicted until a trial has measured it', () => {
@@ -45,7 +46,7 @@ describe('the comparison of schedules in the final report', () => {
     const tried = withTrial(run, { order: 'FIFO', measured: { prioritySeconds: 5, fifoSeconds: 4 } });
     assert.deepEqual(workerReport(tried).schedule, { order: 'FIFO', speedup: 0.8, source: 'Measured' });
     assert.equal(
-      describeSchedules(finalReport(tried, { seconds: 1 }).communication.schedule!),
+      describeOverlap(finalReport(tried, { seconds: 1 }).communication.schedule!).split('without overlap; ')[1],
       'measured step: 4.00 s in FIFO order (chosen), 5.00 s with scheduled all-reduce; speedup over FIFO order: 0.80',
     );
   });

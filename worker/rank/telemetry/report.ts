@@ -2,8 +2,8 @@ import { withoutQuotations } from '@hayate/crds/quotation.ts';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { version } from '@hayate/crds/version.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { FinalReport, Network, Straggler, WorkerReport } from '@hayate/crds/worker-report.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, Network, Straggler, ValidationSize, WorkerReport } from '@hayate/crds/worker-report.ts';
 import { samplesOfRank, splitBatch } from '@hayate/crds/world-size.ts';
 import {
   earlierModelFact,
@@ -16,41 +16,30 @@ import {
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
-import { compareSchedules } from '../../communication/schedule/comparison.ts';
 import type { TrialResult } from '../../communication/schedule/order-trial.ts';
-import { computeSecondsOf, scaled } from '../../communication/schedule/predict-step.ts';
 import { type DelayBreakdown, delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
-import {
-  type RecordedStep,
-  recordedBuckets,
-  type Timeline,
-  withMeasuredTimes,
-} from '../../communication/timeline/recorded-step.ts';
-import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
-import type { BuildSummary } from '../../compile/summary.ts';
+import { type RecordedStep, recordedBuckets, type Timeline } from '../../communication/timeline/recorded-step.ts';
+import type { AllReducePlan } from '../../communication/types.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import { isCausal } from '../../models/hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
 import type { StepScalars } from '../../step/step-scalars.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
+import { orderSpeedupOf, scheduleOf, stepTimeOf, type TimedRun } from './step-time.ts';
 
 /**
  * The statistics of one rank's training run. {@link withStep} updates the statistics after each step. The metrics, the
  * job's status and the final report all take their numbers from here.
  */
-export interface Run {
+export interface Run extends TimedRun {
   job: { uid: string; attempt: number };
-  rank: number;
-  worldSize: number;
   globalBatchSize: number;
   /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
   /** Set if the job sets training.epochs. `start` is the step and the data position with which this attempt began. */
   epochs?: { total: number; datasetSize: number; start: { step: number; samples: number } };
   step: number;
-  /** The last step of this attempt. */
-  lastStep?: StepDone;
   /** The skipped steps of all attempts. */
   skippedSteps: number;
   /** The finished micro-batches of the running step, and the duration of the last one. Unset if there are none. */
@@ -59,11 +48,6 @@ export interface Run {
   predictions?: Predictions;
   engine: EngineName;
   settings: EngineSettings;
-  built?: BuildSummary;
-  /** The all-reduce plan and the network measurements that the ranks agreed on. Set after rendezvous. */
-  agreed?: { plan: AllReducePlan; constants: LinkConstants };
-  /** The step times from this attempt's trial of both orders. */
-  measuredOrders?: TrialResult['measured'];
   timeToFirstStep?: WorkerReport['timeToFirstStep'];
   weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
@@ -74,11 +58,8 @@ export interface Run {
   gradientNorm?: number;
   /** The most recent steps. `exposedSeconds` is communication time that did not overlap with computation. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
-  /** Totals of this attempt. `dataSeconds` is the time spent waiting for input data. */
-  trained: { steps: number; seconds: number; dataSeconds: number };
   /** The start of this attempt's first step and the end of its latest step, on the monotonic clock. */
   period?: { startMs: number; endMs: number };
-  exposedSeconds: number;
   /** How often the compute thread has submitted each bucket so far. See CollectiveMeter. */
   submissions?: ArrayLike<number>;
   /** The step of the last in-memory snapshot, and the total time for which snapshots have paused training. */
@@ -92,13 +73,14 @@ export interface Run {
   /** The training curves, such as loss and step time. They cover all steps since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
+  validationSize?: ValidationSize | undefined;
+  /** The figures of an earlier attempt, which stand until this attempt has trained a step. */
+  earlierFigures?: Pick<History, 'stepTime' | 'schedule' | 'memoryUse'>;
   resizes?: History['resizes'];
   earlierLossySettings?: History['earlierLossySettings'];
   lowestTrainedHash?: number;
   firstJobUid?: string;
   mlflowRun?: string;
-  /** Detailed timings of a few recorded steps. Until this attempt records a step, they come from an earlier attempt. */
-  timeline?: Timeline;
   /** How the last recorded step compares with its lower bound. */
   delay?: DelayBreakdown;
   stoppedEarly?: string;
@@ -286,6 +268,7 @@ export function sentBytesOf({ agreed, rank, submissions = [] }: Run): SentBytes[
 
 export function historyOf(run: Run, { job, training, communication }: WorkerConfig, now: Date): History {
   const { program } = training;
+  const plan = run.built?.memoryPlan;
   return {
     job: job.name,
     jobUid: job.uid,
@@ -304,7 +287,7 @@ export function historyOf(run: Run, { job, training, communication }: WorkerConf
     ...(run.lowestTrainedHash !== undefined && { lowestTrainedHash: run.lowestTrainedHash }),
     recipe: {
       ...(run.earlierModel !== undefined && { [earlierModelFact]: run.earlierModel }),
-      ...recipeOf(training, run.built?.optimizer),
+      ...recipeOf(training, onlyEvaluates({ training }) ? {} : run.built?.optimizer),
       ...lossySettings(communication),
       [versionFact]: version,
     },
@@ -313,40 +296,12 @@ export function historyOf(run: Run, { job, training, communication }: WorkerConf
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),
     ...(run.built?.recyclingComparison && { recycling: run.built.recyclingComparison }),
+    ...(run.validationSize && { validationSize: run.validationSize }),
+    ...(plan && { memoryUse: { peakBytes: run.deviceMemory?.peak ?? run.measuredPeakBytes, plan } }),
+    ...(run.trained.steps === 0 && run.earlierFigures),
+    ...stepTimeOf(run),
     ...scheduleOf(run),
   };
-}
-
-/** Predicts the step under each schedule, from the measured network and the measured time of the computation. */
-function scheduleOf({
-  rank,
-  worldSize,
-  built,
-  agreed,
-  timeline,
-  recent,
-  measuredOrders,
-}: Run): Pick<History, 'schedule'> {
-  const computeSeconds = mean(recent.map(({ seconds, exposedSeconds }) => seconds - exposedSeconds));
-  if (rank > 0 || worldSize === 1 || built === undefined || agreed === undefined || !computeSeconds) return {};
-  const { operations, orderObstacle } = built;
-  // Only a recorded step has the time of each layer. A short attempt has none, so scale the planner's estimates.
-  const hasRecordedStep = timeline?.constants === agreed.constants;
-  const measured = hasRecordedStep
-    ? withMeasuredTimes(operations, timeline.steps)
-    : scaled(operations, computeSeconds / computeSecondsOf(operations));
-  const predicted = compareSchedules(measured, agreed.plan, agreed.constants, orderObstacle);
-  return { schedule: { ...predicted, ...(measuredOrders && { measured: measuredOrders }) } };
-}
-
-/** The speedup of scheduled all-reduce over FIFO order. Only rank 0 of an unsharded job with several ranks has one. */
-export function orderSpeedupOf(run: Run): WorkerReport['schedule'] {
-  const { schedule } = run.built?.sharding === 'None' ? scheduleOf(run) : {};
-  if (schedule === undefined) return undefined;
-  const { prioritySeconds, fifoSeconds = Number.NaN } = schedule.measured ?? schedule;
-  const speedup = fifoSeconds / prioritySeconds;
-  const source = schedule.measured === undefined ? 'Predicted' : 'Measured';
-  return isFinite(speedup) ? { order: schedule.order, speedup, source } : undefined;
 }
 
 /** The settings to show in reports. The parameters of a user's program are left out, since they may hold secrets. */
@@ -470,6 +425,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     ...(run.weightsPlan !== undefined && { weightsPlan: run.weightsPlan }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
+    ...(run.validationSize && { validationSize: run.validationSize }),
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     weightsDigest: run.weightsDigest ?? '',
     ...run.exported,
@@ -480,6 +436,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     precision: run.settings.precision,
     seconds: end.seconds,
     trained: run.trained,
+    ...stepTimeOf(run),
     ...tokensPerStepOf(run),
     ...(run.warnings && { warnings: run.warnings }),
     communication: {
@@ -498,6 +455,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     memory: {
       predictedPeakBytes: run.built?.predictedPeakBytes ?? 0,
       measuredPeakBytes: run.measuredPeakBytes,
+      ...(run.built?.memoryPlan && { plan: run.built.memoryPlan }),
       ...run.built?.recyclingComparison,
       ...(end.host && { host: end.host }),
       ...(run.deviceMemory === undefined ? {} : { devicePeakBytes: run.deviceMemory.peak }),

@@ -14,6 +14,7 @@ import {
   type Straggler,
   type Transfer,
   timeLeftEstimator,
+  type ValidationSize,
   type WorkerReport,
 } from '@hayate/crds/worker-report.ts';
 import {
@@ -283,7 +284,8 @@ export class Telemetry {
     rank0?: Rank0Questions,
   ): void {
     const { outcome, history, initialWeights, weightsPlan, resumedFrom, earlierCheckpoint, warnings = [] } = earlier;
-    const { spans = [], validations = [], timeline, predictions } = history ?? {};
+    const { spans = [], validations = [], timeline, predictions, validationSize } = history ?? {};
+    const { stepTime, schedule, memoryUse } = history ?? {};
     const { network } = this.#run;
     const { job, training } = this.#context.config;
     const start = { step, samples: earlier.state?.samples ?? 0 };
@@ -300,6 +302,8 @@ export class Telemetry {
       lossStep: step,
       spans,
       validations,
+      validationSize,
+      earlierFigures: { ...(stepTime && { stepTime }), ...(schedule && { schedule }), ...(memoryUse && { memoryUse }) },
       weightsPlan,
       resumedFrom,
       earlierCheckpoint,
@@ -514,6 +518,10 @@ export class Telemetry {
     const { predictions } = this.#run;
     const completions = withCompletions(predictions?.completions ?? [], { step: found.step, samples: found.samples });
     this.#run = { ...this.#run, predictions: { ...predictions, completions } };
+  }
+
+  recordValidationSize(validationSize: ValidationSize): void {
+    this.#run = { ...this.#run, validationSize };
   }
 
   recordConfusionMatrix(confusionMatrix: number[][]): void {

@@ -90,7 +90,8 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
     // cannot cause a timeout, because no all-reduce is in flight.
     const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([stateLock?.released(), setTimeout(stopPollMs)]);
-    const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
+    const { samples } = evaluator;
+    const decision = measures && !isStopping() ? await reportValidation({ step, measures, samples }) : undefined;
     if (decision === undefined) return trainer.stop();
     if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.copyState() });
     if (step >= steps || decision.stopReason === undefined) return;

@@ -63,7 +63,7 @@ describe('the report page', () => {
       'Gradient norm: 1.23',
       'Samples per second: 0.533 on average',
     ]);
-    const tokens = 'Tokens per second: 1,093 on average, with padding; 0.533 samples';
+    const tokens = 'Tokens per second, with padding: 1,093 on average; 0.533 samples';
     assert.equal(summaries({ tokensPerStep: 16_400 }).at(-1), tokens);
   });
 
@@ -98,12 +98,63 @@ describe('the report page', () => {
   it('compares both techniques, but does not draw the baseline above a plan that recomputes', () => {
     const html = reportPage(modelOf(dense()), {
       ...history,
-      schedule: { order: 'Priority', prioritySeconds: 2, fifoSeconds: 3, withoutOverlapSeconds: 4 },
+      memoryUse: {
+        peakBytes: 4096,
+        plan: { techniques: 'recompute 38 % of the forward pass', slowdown: 1.1, recycles: true },
+      },
+      schedule: {
+        order: 'Priority',
+        computeSeconds: 1.5,
+        prioritySeconds: 2,
+        fifoSeconds: 3,
+        withoutOverlapSeconds: 4,
+      },
       recycling: { withRecyclingBytes: 8192, withoutRecyclingBytes: 10_240 },
     });
-    assert.match(html, /predicted step: 2\.00 s with scheduled all-reduce \(as planned\), 3\.00 s in FIFO order/);
-    assert.match(html, /predicted peak: 8\.00 KiB with memory recycling, 10\.0 KiB without/);
+    assert.match(
+      html,
+      /predicted: 80 % of 2\.50 s .* 2\.00 s instead of 4\.00 s without overlap, or 3\.00 s in FIFO order/,
+    );
+    assert.match(
+      html,
+      /4\.00 KiB measured peak .*recompute 38 % .* 10 % longer; recycling alone saves a predicted 20 %/,
+    );
     assert.doesNotMatch(html, /without recycling:/);
+  });
+
+  it('begins with the result and the worst rows, and has the text of the log below the charts', () => {
+    const outcome = { kind: 'tokens', tokens: 3, loss: 2 } as const;
+    const rows = {
+      count: 9,
+      classes: [],
+      worst: [{ source: 1, index: 0, place: { file: 'a.jsonl', line: 1 }, outcome }],
+    };
+    const more = {
+      data: ['training data: 9 rows'],
+      validations: [{ step: 2, metrics: { loss: 1 }, isBest: true }],
+      validationSize: { count: 9, unit: 'row' } as const,
+      stepTime: { steps: 2, seconds: 0.1, parts: { forward: 0.08, communication: 0.02 } },
+    };
+    const html = reportPage(modelOf(dense()), { ...history, ...more }, { isPrivate: true, rows });
+    assert.match(html, /<\/h1>\n<p>Validation on 9 rows: loss 1\./);
+    assert.deepEqual(titles(html).slice(0, 3), ['Worst rows', 'A step takes 100 ms', 'Loss']);
+    assert.equal(titles(html).at(-1), 'Data');
+    assert.match(html, /exposed communication <b>20\.0 ms<\/b> 20\.0 %[^]*20\.0 % of the time/);
+  });
+
+  it('names the model and the file of an evaluation, and has no recipe for it', () => {
+    const recipe = { 'initial weights': 'job tickets', data: '/secret/test.jsonl', seed: '7' };
+    const validations = [{ step: 0, metrics: { loss: 1 }, isBest: true }];
+    const html = reportPage(modelOf(dense()), { ...history, spans: [], validations, recipe });
+    assert.match(html, /<p>Data: test\.jsonl\.<\/p>\n<p>Model: job tickets\.<\/p>/);
+    assert.doesNotMatch(html, /Recipe|secret/);
+  });
+
+  it('gives the loss a logarithmic axis if it falls tenfold', () => {
+    const pageEndingAt = (loss: number) =>
+      reportPage(modelOf(dense()), { ...history, spans: [span, { ...span, step: 2, loss }] });
+    assert.match(pageEndingAt(0.05), /Loss<small>logarithmic scale/);
+    assert.doesNotMatch(pageEndingAt(0.06), /logarithmic scale/);
   });
 
   it('counts a weight that two layers share once', () => {

@@ -1,12 +1,11 @@
 import { readFileSync } from 'node:fs';
-import type { History } from '../../../checkpoint/history.ts';
+import { earlierModelFact, type History } from '../../../checkpoint/history.ts';
 import { ownerTag } from '../../../checkpoint/replaced-models.ts';
 import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
 import type { RowSummary } from '../../../data/results/row-store.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 import {
-  describeRecycling,
-  describeSchedules,
+  formatCount,
   formatInteger,
   formatMetric,
   formatMetrics,
@@ -22,6 +21,7 @@ import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
 import { classesHtml, sourcesHtml, worstRowsHtml } from './rows.ts';
 import { chartsOf, sumOver } from './run-charts.ts';
+import { speedHtml } from './speed.ts';
 import { stepFigure } from './step-figure.ts';
 
 const privateNote = "This page may quote your data. The page in the model's folder has no rows and no completions.";
@@ -72,16 +72,16 @@ ${read(new URL('./page.css', import.meta.url))}${tables === '' && rows === undef
 <header>
 <p class="job">${escapeHtml(history.job)}</p>
 <h1>${escapeHtml(headline(history, isOfDigits))}</h1>
-<p>${escapeHtml(summary(history, model, referenced))}</p>
-${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${metricsHtml(history)}${validationHtml(history)}</header>
+${metricsHtml(history)}${evaluatedHtml(history, model)}${validationHtml(history)}<p>${escapeHtml(summary(history, model, referenced))}</p>
+</header>
 ${digitWeights === undefined ? '' : recognizer(digitWeights)}
-${tables}<section class="charts">
+${rows === undefined ? '' : worstRowsHtml(rows)}${tables}${speedHtml(history)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
-${rows === undefined ? '' : worstRowsHtml(rows)}${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
+${timelineHtml(history)}${dataHtml(history)}${recipeHtml(history, model)}
 <footer>
 <p>${isPrivate ? privateNote : `The trained model is in the same directory as this page: ${filesHtml(model)}.`}</p>
-${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
+<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
 </footer>
 </main>
 ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
@@ -90,23 +90,32 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 `;
 }
 
+/** Whether the job has only scored a model. */
+const isEvaluation = ({ spans, validations }: History) => spans.length === 0 && validations.at(-1)?.step === 0;
+
 function recipeHtml(history: History, { layers: { pretrained }, identity }: TrainedModel): string {
-  return definitionsHtml('recipe', 'Recipe', publicRecipe(pretrained, history, identity));
-}
-
-function techniquesHtml({ schedule, recycling }: History): string {
-  return definitionsHtml('techniques', 'Communication and memory', {
-    ...(schedule && { schedule: describeSchedules(schedule) }),
-    ...(recycling && { recycling: describeRecycling(recycling) }),
-  });
-}
-
-function definitionsHtml(className: string, title: string, definitions: Readonly<Record<string, string>>): string {
-  const rows = Object.entries(definitions).map(
+  if (isEvaluation(history)) return '';
+  const rows = Object.entries(publicRecipe(pretrained, history, identity)).map(
     ([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`,
   );
-  if (rows.length === 0) return '';
-  return `<section class="${className}">\n<h2>${title}</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
+  return rows.length === 0
+    ? ''
+    : `<section class="recipe">\n<h2>Recipe</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
+}
+
+/** Names the model and the data of an evaluation. */
+function evaluatedHtml(history: History, { layers: { pretrained }, identity }: TrainedModel): string {
+  if (!isEvaluation(history)) return '';
+  const recipe = publicRecipe(pretrained, history, identity);
+  const model = recipe['initial adapter'] ?? recipe['base model'] ?? recipe[earlierModelFact];
+  const data = recipe['validationData'] ?? recipe['data'];
+  const facts = [data && `Data: ${data}.`, model && `Model: ${model}.`];
+  return facts.map((fact) => (fact ? `<p>${escapeHtml(fact)}</p>\n` : '')).join('');
+}
+
+function dataHtml({ data = [] }: History): string {
+  const paragraphs = data.map((line) => `<p>${escapeHtml(line)}</p>\n`);
+  return data.length === 0 ? '' : `<section class="data">\n<h2>Data</h2>\n${paragraphs.join('')}</section>\n`;
 }
 
 function filesHtml({ layers }: TrainedModel): string {
@@ -149,12 +158,11 @@ function summary(
   return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}.${resized} ${network}`;
 }
 
-/** An evaluation has no curves to show its metrics. */
-function metricsHtml({ validations, spans }: History): string {
+function metricsHtml({ validations, validationSize: size }: History): string {
   const latest = validations.at(-1);
-  return latest === undefined || spans.length > 0
-    ? ''
-    : `<p>Validation: ${escapeHtml(formatMetrics(latest.metrics))}.</p>\n`;
+  if (latest === undefined) return '';
+  const scope = size === undefined ? '' : ` on ${formatCount(size.count, size.unit)}`;
+  return `<p>Validation${scope}: ${escapeHtml(formatMetrics(latest.metrics))}.</p>\n`;
 }
 
 function validationHtml({ validations, stoppedEarly }: History): string {
@@ -173,7 +181,7 @@ function timelineHtml({ timeline }: History): string {
   const step = timeline?.steps.at(-1);
   if (timeline === undefined || step === undefined) return '';
   return `<figure class="timeline">
-<figcaption><h2>Step ${formatInteger(step.step)}</h2><output>${formatSeconds(recordedSeconds(step))}, from the backward pass to the end of the next forward pass</output></figcaption>
+<figcaption><h2>Timeline of step ${formatInteger(step.step)}</h2><output>${formatSeconds(recordedSeconds(step))}, from the start of one backward pass to that of the next</output></figcaption>
 ${stepFigure(timeline, step)}
 </figure>
 `;

@@ -10,7 +10,7 @@ import {
 } from '../../../format.ts';
 import type { StepMemory } from '../../../memory/profile.ts';
 import type { Chart } from './chart.ts';
-import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
+import { fractionScale, linear, linearOrLogarithmic, lossScale, type Scale, stepScale } from './scale.ts';
 
 /** The charts of a run. Charts without data are omitted. */
 export function chartsOf(history: History): Chart[] {
@@ -28,7 +28,7 @@ export function chartsOf(history: History): Chart[] {
     ...optimizerChart('learningRate', spans, steps),
     ...optimizerChart('gradientNorm', spans, steps),
     speedChart(smoothedSpans, steps, history),
-    ...(workers > 1 ? [waitingChart(smoothedSpans, steps)] : []),
+    ...(workers > 1 ? [waitingChart(smoothedSpans, steps, history.stepTime)] : []),
     ...memoryCharts,
   ];
 }
@@ -93,7 +93,7 @@ function lossChart(spans: readonly Span[], validations: readonly ValidationResul
         values: validationData,
       },
     }),
-    yScale: linearOrLogarithmic([...values, ...validationData]),
+    yScale: lossScale([...values, ...validationData]),
     text: threeDigits,
     readings: spans.map((span) => {
       const known = validations.findLast(({ step }) => step <= span.step);
@@ -133,9 +133,9 @@ function speedChart(spans: readonly Span[], steps: Scale, { globalBatchSize, tok
   const text = (rate: number) => (rate < 1000 ? formatRate(rate) : formatInteger(rate));
   const values = spans.map(({ seconds }) => (tokensPerStep ?? globalBatchSize) / Math.max(seconds, 1e-9));
   const meanOf = (perStep: number) => text(sumOver(spans, () => perStep) / sumOver(spans, ({ seconds }) => seconds));
-  const samples = tokensPerStep === undefined ? '' : `, with padding; ${meanOf(globalBatchSize)} samples`;
+  const samples = tokensPerStep === undefined ? '' : `; ${meanOf(globalBatchSize)} samples`;
   return {
-    title: tokensPerStep === undefined ? 'Samples per second' : 'Tokens per second',
+    title: tokensPerStep === undefined ? 'Samples per second' : 'Tokens per second, with padding',
     summary: `${meanOf(tokensPerStep ?? globalBatchSize)} on average${samples}`,
     ...stepAxis(spans, steps),
     values,
@@ -146,16 +146,14 @@ function speedChart(spans: readonly Span[], steps: Scale, { globalBatchSize, tok
   };
 }
 
-function waitingChart(spans: readonly Span[], steps: Scale): Chart {
+function waitingChart(spans: readonly Span[], steps: Scale, stepTime: History['stepTime']): Chart {
   const fractionOf = (waited: number, all: number) => waited / Math.max(all, 1e-9);
   const values = spans.map(({ waitedSeconds, seconds }) => fractionOf(waitedSeconds, seconds));
-  const mean = fractionOf(
-    sumOver(spans, ({ waitedSeconds }) => waitedSeconds),
-    sumOver(spans, ({ seconds }) => seconds),
-  );
+  // The curve may also cover earlier attempts, but the page gives only one mean.
+  const mean = stepTime && fractionOf(stepTime.parts['communication'] ?? 0, stepTime.seconds);
   return {
     title: 'Exposed communication',
-    summary: `${formatPercent(mean)} of the time`,
+    summary: mean === undefined ? '' : `${formatPercent(mean)} of the time`,
     ...stepAxis(spans, steps),
     values,
     kind: 'area',

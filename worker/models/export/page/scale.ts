@@ -40,7 +40,17 @@ export function linearOrLogarithmic(values: readonly number[]): Scale {
   const lowest = at(0);
   const middle = at(sorted.length >> 1);
   const highest = at(-1);
-  if (lowest <= 0 || highest < 40 * middle) return linear(values);
+  return lowest <= 0 || highest < 40 * middle ? linear(values) : logarithmic(lowest, highest);
+}
+
+/** Returns a logarithmic axis if the values span a factor of ten, and a linear axis otherwise. */
+export function lossScale(values: readonly number[]): Scale {
+  const lowest = Math.min(...values);
+  const highest = Math.max(...values);
+  return lowest <= 0 || highest < 10 * lowest ? linear(values) : logarithmic(lowest, highest);
+}
+
+function logarithmic(lowest: number, highest: number): Scale {
   const first = Math.floor(Math.log10(lowest));
   const last = Math.ceil(Math.log10(highest));
   const every = Math.ceil((last - first) / spaces);

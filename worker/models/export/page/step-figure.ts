@@ -10,9 +10,11 @@ import { formatSeconds } from '../../../format.ts';
 import { escapeHtml } from './chart.ts';
 import { linear } from './scale.ts';
 
-const width = 1000;
-const left = 150;
+const plotWidth = 830;
+/** Enough for a character of a label in any common font. */
+const characterWidth = 7;
 const computeHeight = 26;
+const computeLabel = 'computing';
 const rowHeight = 18;
 /** If there are more gradient buckets than this, several buckets share a row of the figure. */
 const maxRows = 16;
@@ -30,13 +32,18 @@ const style = `svg.step{--ink:#1f2530;--quiet:#69707c;--rule:#e5e3dc;--forward:#
 export function stepFigure(timeline: Timeline, step: RecordedStep): string {
   const lastMs = Math.max(...step.intervals.map(({ endMs }) => endMs), ...step.buckets.map(({ endMs }) => endMs));
   const ticksMs = linear([lastMs]).ticks.filter((tick) => tick <= lastMs);
-  const x = (ms: number) => Number((left + (width - left - 20) * Math.max(0, Math.min(1, ms / lastMs))).toFixed(1));
   const rows = rowsOf(step.buckets);
   const rowCount = Math.max(...rows) + 1;
   const top = computeHeight + 14;
   const axis = top + rowCount * rowHeight + 4;
   const height = axis + 42;
   const hasOwnRows = rowCount === step.buckets.length;
+  const labels = hasOwnRows ? step.buckets.map((_, id) => bucketLabel(timeline, id)) : [];
+  const left = 12 + characterWidth * Math.max(computeLabel.length, ...labels.map(({ length }) => length));
+  const width = left + plotWidth + 20;
+  const x = (ms: number) => Number((left + plotWidth * Math.max(0, Math.min(1, ms / lastMs))).toFixed(1));
+  // XLA may compile both passes as one segment, which is recorded as the backward pass.
+  const isFused = step.intervals.every(({ kind }) => kind !== 'forward');
   const block = (name: Activity | 'sent' | 'late', from: number, to: number, y: number, h: number, title: string) =>
     `<rect class="${name}" x="${x(from)}" y="${y}" width="${Math.max(0.6, x(to) - x(from)).toFixed(1)}" height="${h}"><title>${escapeHtml(title)}</title></rect>`;
   const ms = (value: number) => formatSeconds(value / 1000);
@@ -54,9 +61,7 @@ export function stepFigure(timeline: Timeline, step: RecordedStep): string {
     const what = `${bucketLabel(timeline, id)}: ready at ${ms(readyMs)}, all-reduce from ${ms(startMs)} to ${ms(endMs)}, needed at ${ms(neededMs)}`;
     const middle = y + rowHeight / 2;
     return [
-      hasOwnRows
-        ? `<text class="name" x="${left - 8}" y="${middle + 4}">${escapeHtml(shortened(bucketLabel(timeline, id)))}</text>`
-        : '',
+      hasOwnRows ? `<text class="name" x="${left - 8}" y="${middle + 4}">${escapeHtml(labels[id]!)}</text>` : '',
       `<line class="queued" x1="${x(readyMs)}" y1="${middle}" x2="${x(startMs)}" y2="${middle}"/>`,
       block('sent', startMs, endMs, y + 3, rowHeight - 6, what),
       waitedMs < 0.002 * lastMs
@@ -67,24 +72,20 @@ export function stepFigure(timeline: Timeline, step: RecordedStep): string {
   return `<svg class="step" xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" role="img" aria-label="Step ${step.step}: compute and all-reduce timeline">
 <style>${style}</style>
 ${ticks.join('')}
-<text class="name" x="${left - 8}" y="19">computing</text>
+<text class="name" x="${left - 8}" y="19">${computeLabel}</text>
 ${computing.join('')}
 ${allReduces.join('\n')}
-${legend(height - 6)}
+${legend(left, height - 6, isFused)}
 </svg>`;
 }
 
-const legendEntries: readonly (readonly [name: string, text: string])[] = [
-  ['backward', 'backward pass'],
-  ['forward', 'next forward pass'],
-  ['busy update', 'copying gradients, updating weights'],
-  ['wait', 'exposed comm.'],
-  ['sent', 'all-reduce'],
-];
-
-function legend(y: number): string {
+function legend(left: number, y: number, isFused: boolean): string {
+  const passes = isFused
+    ? { backward: 'forward+backward' }
+    : { backward: 'backward pass', forward: 'next forward pass' };
+  const entries = { ...passes, 'busy update': 'copies and update', wait: 'waiting for other ranks', sent: 'sending' };
   let x = left;
-  return legendEntries
+  return Object.entries(entries)
     .map(([name, text]) => {
       const part = `<rect class="${name}" x="${x}" y="${y - 9}" width="10" height="10"/><text x="${x + 15}" y="${y}">${text}</text>`;
       x += 40 + 6.2 * text.length;
@@ -106,8 +107,4 @@ function rowsOf(buckets: readonly ReducedBucket[]): number[] {
     freeFrom[row] = Math.max(endMs, neededMs + waitedMs);
     return row;
   });
-}
-
-function shortened(name: string): string {
-  return name.length > 22 ? `${name.slice(0, 21)}…` : name;
 }
