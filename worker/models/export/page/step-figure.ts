@@ -12,7 +12,7 @@ import { linear } from './scale.ts';
 
 const plotWidth = 830;
 /** Enough for a character of a label in any common font. */
-const characterWidth = 7;
+const characterWidth = 8;
 const computeHeight = 26;
 const computeLabel = 'computing';
 const rowHeight = 18;
@@ -39,7 +39,7 @@ export function stepFigure(timeline: Timeline, step: RecordedStep): string {
   const height = axis + 42;
   const hasOwnRows = rowCount === step.buckets.length;
   const labels = hasOwnRows ? step.buckets.map((_, id) => bucketLabel(timeline, id)) : [];
-  const left = 12 + characterWidth * Math.max(computeLabel.length, ...labels.map(({ length }) => length));
+  const left = 20 + characterWidth * Math.max(computeLabel.length, ...labels.map(({ length }) => length));
   const width = left + plotWidth + 20;
   const x = (ms: number) => Number((left + plotWidth * Math.max(0, Math.min(1, ms / lastMs))).toFixed(1));
   // XLA may compile both passes as one segment, which is recorded as the backward pass.
