@@ -10,10 +10,10 @@ HayateJobStalled: |-
   **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes, or for three times
   `status.progress.passSeconds` if that is longer.
 
-  **Mitigation.** Check whether the job has a much longer `communication.timeoutSeconds` than the default of 120, and read
-  the workers' logs to see what they are doing. If the workers wait for their data, restore access to the data. If the job
-  does not continue, suspend and resume it. A suspension loses all progress unless the condition `CheckpointsPersistent`
-  is true.
+  **Mitigation.** A stalled job normally restarts within `communication.timeoutSeconds`, so check whether that is much
+  longer than the default of 120. Read the workers' logs to see what they are doing. If the workers wait for their data,
+  restore access to the data. If the job does not continue, suspend and resume it. A suspension loses all progress unless
+  the condition `CheckpointsPersistent` is true.
 
   ```
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":true}}'
