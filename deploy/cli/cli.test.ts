@@ -106,11 +106,11 @@ describe('hayate @integration', () => {
     assert.equal(early.status, 2);
     assert.match(early.err, /second depends on job first, which is not in these files/);
 
-    const both = await run('run', ...files);
+    const both = await run('run', ...files, '--verbose');
     assert.equal(both.status, 0, both.out + both.err);
     assert.match(
       both.out,
-      /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: training on/,
+      /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: starting/,
     );
     assert.doesNotMatch(both.out, /not found/);
     assert.match(both.out, /\nThe jobs.*\n +job\b.*\n +first\b.*\n +second\b.*\n$/);
