@@ -88,11 +88,36 @@ function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[]
     'theta' in rotary
       ? { frequencies: Array.from({ length: pairs }, (_, pair) => rotary.theta ** (-pair / pairs)) }
       : rotary;
-  const angles = new Float64Array(length * pairs).map(
-    (_, at) => Math.floor(at / pairs) * (frequencies[at % pairs] as number),
-  );
-  const tables = [Math.cos, Math.sin].map((of) => new Float32Array(angles.map((angle) => scale * of(angle))));
+  const tables = cosinesAndSines(frequencies, scale, length);
   for (const table of tables) immutableData.add(table);
   cached = [...cached.slice(-1), { key, tables }];
   return tables;
+}
+
+/** Only this many positions call Math.cos and Math.sin, which would take seconds for a million positions. */
+const blockPositions = 4096;
+
+/** Later blocks rotate the first block by the angles of their own first position, in float64. */
+function cosinesAndSines(frequencies: readonly number[], scale: number, length: number): Float32Array[] {
+  const pairs = frequencies.length;
+  const angles = new Float64Array(Math.min(length, blockPositions) * pairs).map(
+    (_, at) => Math.floor(at / pairs) * frequencies[at % pairs]!,
+  );
+  const blockCos = angles.map(Math.cos);
+  const blockSin = angles.map(Math.sin);
+  const cos = new Float32Array(length * pairs);
+  const sin = new Float32Array(length * pairs);
+  for (let first = 0; first < length; first += blockPositions) {
+    const firstCos = Float64Array.from(frequencies, (frequency) => scale * Math.cos(first * frequency));
+    const firstSin = Float64Array.from(frequencies, (frequency) => scale * Math.sin(first * frequency));
+    const start = first * pairs;
+    const count = Math.min(blockPositions, length - first) * pairs;
+    for (let row = 0; row < count; row += pairs) {
+      for (let pair = 0, at = row; pair < pairs; pair++, at++) {
+        cos[start + at] = firstCos[pair]! * blockCos[at]! - firstSin[pair]! * blockSin[at]!;
+        sin[start + at] = firstCos[pair]! * blockSin[at]! + firstSin[pair]! * blockCos[at]!;
+      }
+    }
+  }
+  return [cos, sin];
 }
