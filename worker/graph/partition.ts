@@ -132,8 +132,11 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const cuts: Cut[] = [];
   let cost = 0;
   let contractions = 0;
+  // The chunks of a reference model's head are no loop with a backward pass, however many there are.
+  let chunkedNodes = 0;
   for (const node of forward.slice(0, startOfHead(graph, forward))) {
-    if (node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
+    if (node.chunk !== undefined) chunkedNodes += 1;
+    if (node.id - (cuts.at(-1)?.after.id ?? 0) - chunkedNodes > maxUncutNodes) break;
     cost += nodeCost(graph, node);
     if (isContraction(node)) contractions += 1;
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
@@ -142,6 +145,7 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
     if (node.chunk !== undefined || produced.length === 0 || live.size > maxLiveValues) continue;
     const liveBytes = [...live].reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
     cuts.push({ after: node, cost, liveBytes, contractions });
+    chunkedNodes = 0;
   }
   return cuts;
 }
