@@ -144,9 +144,9 @@ const arithmeticOf = {
 /** The roofline model (Williams et al., 2009): each kernel is bound by either arithmetic or memory traffic. */
 export function secondsOfKernels(kernels: readonly KernelWork[], speeds: Speeds): number {
   let seconds = 0;
-  for (const { flops, bytes, kind } of kernels) {
-    seconds += Math.max(flops / speeds[arithmeticOf[kind]], bytes / speeds.memoryBytesPerSecond);
-    if (kind !== 'fused') seconds += speeds.kernelSeconds;
+  for (const { flops, bytes, kind, count = 1 } of kernels) {
+    seconds += count * Math.max(flops / speeds[arithmeticOf[kind]], bytes / speeds.memoryBytesPerSecond);
+    if (kind !== 'fused') seconds += count * speeds.kernelSeconds;
   }
   return seconds;
 }

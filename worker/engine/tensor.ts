@@ -19,7 +19,10 @@ export interface Handle {
 }
 
 export function elementsOf(shape: readonly number[]): number {
-  return shape.reduce((product, size) => product * size, 1);
+  // The planner calls this millions of times, and a loop is several times faster than `reduce`.
+  let product = 1;
+  for (let axis = 0; axis < shape.length; axis++) product *= shape[axis]!;
+  return product;
 }
 
 /** The size of a tensor. `dtype` is a string so that TensorFlow.js dtypes are accepted too. */

@@ -21,9 +21,9 @@ type FusionRule = (
 ) => { fused: Node; replaced: Node } | undefined;
 
 function fuseOnce(graph: Graph, rule: FusionRule): Graph {
-  const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  const readers = readerCounts(graph);
-  const soleProducer = (id: ValueId) => (readers.get(id) === 1 ? producers.get(id) : undefined);
+  // Most rules apply to no node of a given model, and never ask for a producer.
+  let soleProducers: readonly (Node | undefined)[] | undefined;
+  const soleProducer = (id: ValueId) => (soleProducers ??= soleProducersOf(graph))[id];
   const removed = new Set<Node>();
   const nodes: Node[] = [];
   for (const node of graph.nodes) {
@@ -31,19 +31,25 @@ function fuseOnce(graph: Graph, rule: FusionRule): Graph {
     if (found !== undefined) removed.add(found.replaced);
     nodes.push(found?.fused ?? node);
   }
+  if (removed.size === 0) return graph;
   return { ...graph, nodes: nodes.filter((node) => !removed.has(node)).map((node, id) => ({ ...node, id })) };
 }
 
-/** Counts the uses of each value. Aliases, graph outputs, the loss and the variables' gradients also count as uses. */
-function readerCounts(graph: Graph): Map<ValueId, number> {
-  const counts = new Map<ValueId, number>();
-  const read = (id: ValueId) => counts.set(id, (counts.get(id) ?? 0) + 1);
+/**
+ * Returns the producer of each value that has exactly one use, by id. Aliases, graph outputs, the loss and the
+ * variables' gradients also count as uses.
+ */
+function soleProducersOf(graph: Graph): (Node | undefined)[] {
+  const counts = new Uint32Array(graph.values.length);
+  const read = (id: ValueId) => counts[id]!++;
   for (const node of graph.nodes) inputsOf(node).forEach(read);
   for (const value of graph.values) if (value.aliasOf !== undefined) read(value.aliasOf);
   graph.outputs.forEach(read);
   for (const variable of graph.variables) read(variable.localGradient);
   if (graph.loss !== undefined) read(graph.loss);
-  return counts;
+  const producers = Array<Node | undefined>(graph.values.length).fill(undefined);
+  for (const node of graph.nodes) for (const id of node.outputs) if (counts[id] === 1) producers[id] = node;
+  return producers;
 }
 
 const fusedKernel: Readonly<Record<string, string>> = { Conv2D: 'FusedConv2D', BatchMatMul: '_FusedMatMul' };

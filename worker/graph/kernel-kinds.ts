@@ -7,9 +7,17 @@ export function isConvolution({ kernel }: Call): boolean {
   return /Conv[23][dD]/.test(kernel);
 }
 
+/** The planner asks about each call of each candidate, so the patterns are matched only once for each kernel. */
+const contractions = new Map<string, boolean>();
+
 /** Whether a kernel runs on tensor cores. True for matmuls, convolutions, attention, and their gradient kernels. */
 export function isContraction(call: Call): boolean {
-  return isConvolution(call) || /MatMul|^Attention|^GroupedLinear/.test(call.kernel);
+  const { kernel } = call;
+  const known = contractions.get(kernel);
+  if (known !== undefined) return known;
+  const matches = isConvolution(call) || /MatMul|^Attention|^GroupedLinear/.test(kernel);
+  contractions.set(kernel, matches);
+  return matches;
 }
 
 const fusible = new Set([

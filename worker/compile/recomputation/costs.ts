@@ -13,6 +13,8 @@ export interface KernelWork {
   bytes: number;
   /** `fused` means that the kernel is fused into another kernel, and so has no launch overhead. */
   kind: 'attention' | 'fp8' | 'fused' | 'other';
+  /** How often the kernel runs. Default: 1. */
+  count?: number;
 }
 
 export interface Costs {
@@ -130,7 +132,7 @@ export function chunkingWork({ calls }: Computation, device: EngineSettings['dev
       { flops: 2 * paddingMacs, bytes: 0, kind: 'fused' },
       ...chunkingWork(body, device),
     ];
-    return Array.from({ length: count }, () => ofChunk).flat();
+    return ofChunk.map((work) => ({ ...work, count: count * (work.count ?? 1) }));
   });
 }
 

@@ -41,6 +41,14 @@ interface Buffer {
   last: number;
 }
 
+interface State {
+  /** The buffers that are needed to compute the value. */
+  reads: readonly Buffer[];
+  /** The earliest position in the order of execution at which the value is available. */
+  stage: number;
+  isStored: boolean;
+}
+
 /**
  * Estimates the peak bytes of a segment's results and temporaries, without compiling the segment. The estimate imitates
  * how XLA assigns buffers on an H200:
@@ -55,21 +63,27 @@ export function estimateSegmentBytes(
 ): number {
   const typeOf = (id: number) => values[id] as TensorType;
   const buffers: Buffer[] = [];
-  /**
-   * For each value, `reads` lists the buffers that are needed to compute it. `stage` is the earliest position in the
-   * order of execution at which the value is available.
-   */
-  const states = new Map<number, { reads: readonly Buffer[]; stage: number; isStored: boolean }>(
-    parameters.map((id) => [id, { reads: [], stage: 0, isStored: true }]),
-  );
-  const stateOf = (id: number) => states.get(id) ?? { reads: [], stage: 0, isStored: false };
+  const states = Array<State | undefined>(values.length).fill(undefined);
+  for (const id of parameters) states[id] = { reads: [], stage: 0, isStored: true };
+  const stateOf = (id: number): State => states[id] ?? { reads: [], stage: 0, isStored: false };
+  /** Most calls read the buffers of only one input, whose list can then be shared. */
+  const readsOf = (ids: readonly number[]) => {
+    let all: State['reads'] = [];
+    for (const id of ids) {
+      const { reads } = stateOf(id);
+      if (all.length === 0) all = reads;
+      else if (reads.length > 0) all = [...new Set([...all, ...reads])];
+    }
+    return all;
+  };
   const stageOf = (ids: readonly number[]) => ids.reduce((stage, id) => Math.max(stage, stateOf(id).stage), 0);
   const read = (id: number, stage: number) => {
     for (const buffer of stateOf(id).reads) buffer.last = Math.max(buffer.last, stage);
   };
   const allocate = (bytes: number, stage: number) => {
-    buffers.push({ bytes, first: stage, last: stage });
-    return { reads: buffers.slice(-1), stage, isStored: true };
+    const buffer = { bytes, first: stage, last: stage };
+    buffers.push(buffer);
+    return { reads: [buffer], stage, isStored: true };
   };
   /** Allocates a buffer for a value, unless the value or a view of it is already stored. */
   const store = (id: number, stage: number, asBf16 = false) => {
@@ -119,16 +133,17 @@ export function estimateSegmentBytes(
     const inputs = inputsOf(call);
     const output = call.outputs[0] as number;
     const stage = (hasLoops ? position : stageOf(inputs)) + 1;
-    if (call.kernel === 'Reshape') states.set(output, stateOf(inputs[0] as number));
+    if (call.kernel === 'Reshape') states[output] = stateOf(inputs[0] as number);
     else if (call.kernel === 'Barrier') {
       for (const id of inputs) store(id, stage);
-      call.outputs.forEach((id, at) => states.set(id, { ...stateOf(inputs[at] as number), stage }));
+      call.outputs.forEach((id, at) => (states[id] = { ...stateOf(inputs[at] as number), stage }));
     } else if (isFused(call) && !caps.includes(call)) {
-      const reads = [...new Set(inputs.flatMap((id) => stateOf(id).reads))];
-      for (const id of call.outputs) states.set(id, { reads, stage: stage - 1, isStored: false });
+      const reads = readsOf(inputs);
+      for (const id of call.outputs) states[id] = { reads, stage: stage - 1, isStored: false };
       // XLA stores the sum of a residual connection, instead of recomputing the sum in each of its many consumers.
-      const operands = reads.filter(({ bytes }) => 2 * bytes >= tensorBytes(typeOf(output)));
-      if (returned.has(output) || (/^AddN?$/.test(call.kernel) && operands.length > 1)) store(output, stage);
+      const isSum = call.kernel === 'Add' || call.kernel === 'AddN';
+      const isResidual = isSum && reads.filter(({ bytes }) => 2 * bytes >= tensorBytes(typeOf(output))).length > 1;
+      if (isResidual || returned.has(output)) store(output, stage);
     } else {
       for (const id of inputs) {
         if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
@@ -137,7 +152,7 @@ export function estimateSegmentBytes(
         if (call.kernel === 'QuantizeBlocks' || call.kernel === chunkedKernel) store(id, stage);
         read(id, stage);
       }
-      for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
+      for (const id of call.outputs) states[id] = allocate(tensorBytes(typeOf(id)), stage);
       if (isAttention(call)) {
         const { kept, ...temporaries } = attentionBytes(call, typeOf, gpu);
         for (const bytes of Object.values(temporaries)) allocate(bytes, stage);
@@ -173,6 +188,7 @@ function loopBytes({ runs, inputs, outputs }: ChunkedAttrs, gpu: AttentionTarget
 
 /** Finds the tanh calls that soft-cap logits, as in Gemma 4. On a GPU, XLA does not fuse these calls. */
 function softCapsOfLogits(calls: readonly Call[]): Call[] {
+  if (!calls.some(({ kernel }) => kernel === 'Tanh')) return [];
   const producers = new Map(calls.map((call) => [call.outputs[0], call]));
   const sourceOf = (call: Call) => producers.get(inputsOf(call)[0]);
   const capBefore = (call: Call | undefined): Call[] => {
@@ -219,11 +235,8 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   };
 }
 
-function isFused(call: Call): boolean {
-  return (
-    isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad|Slice|Concat|Identity|(Update)?Row)$/.test(call.kernel)
-  );
-}
+const fusedKernels = new Set('ApplyOptimizer SoftmaxCrossEntropyGrad Slice Concat Identity Row UpdateRow'.split(' '));
+const isFused = (call: Call) => isFusible(call) || fusedKernels.has(call.kernel);
 
 const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
 
