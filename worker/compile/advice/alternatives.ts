@@ -27,7 +27,11 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   if (target.compiler === undefined || sharding === 'None') return undefined;
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
   const chosen = await search.choose(budgetBytes);
-  const smallest = (await search.smallest(usesLastResorts(chosen.strategy))).strategy;
+  // Sharding shrinks only the resident tensors and the gradients, which are no larger.
+  if (withoutAllocatorMargin(chosen.deviceBytes, machine.device) - 2 * chosen.residentBytes > budgetBytes)
+    return undefined;
+  const fits = chosen.deviceBytes <= budgetBytes;
+  const smallest = (fits ? await search.smallest(usesLastResorts(chosen.strategy)) : chosen).strategy;
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     // Ask the other planner, because `communication.quantization` takes effect only with a second pod.

@@ -57,11 +57,11 @@ export async function longestSequence(
   smallest: Candidate,
   budgetBytes: number,
 ): Promise<number | undefined> {
-  const residentBytes = withAllocatorMargin(smallest.residentBytes, planner.machine.device);
-  const shareOf = ({ deviceBytes }: Pick<Candidate, 'deviceBytes'>) =>
-    (deviceBytes - residentBytes) / (budgetBytes - residentBytes);
+  // The resident tensors of a shorter length are smaller too, since they include the tables of positions.
+  const residentOf = ({ residentBytes }: Candidate) => withAllocatorMargin(residentBytes, planner.machine.device);
+  const shareOf = (each: Candidate) => (each.deviceBytes - residentOf(each)) / (budgetBytes - residentOf(each));
   const ownLength = sequenceLengthOf(planner);
-  if (ownLength === undefined || residentBytes >= budgetBytes) return undefined;
+  if (ownLength === undefined || residentOf(smallest) >= budgetBytes) return undefined;
 
   let last = { length: ownLength, share: shareOf(smallest) };
   let exponent = 1;
@@ -70,7 +70,7 @@ export async function longestSequence(
     const length = roundDown(last.length * (targetShare / last.share) ** (1 / exponent));
     if (length < minLength || length >= ownLength || length === last.length) break;
     const estimate = await estimateAt(planner, length, smallest);
-    if (estimate === undefined) break;
+    if (estimate === undefined || residentOf(estimate) >= budgetBytes) break;
     const share = shareOf(estimate);
     if (share <= maxShare) longest = Math.max(longest ?? 0, length);
     if (share <= 0 || (share >= closeShare && share <= maxShare)) break;

@@ -57,8 +57,7 @@ async function searchFrom(
 ): Promise<Candidate> {
   let best = await withFinestChunks(search, space, start);
   for (const { name, last, value } of lastResortsOf('extreme')) {
-    const mayExceed = space[name].length > 1 && space[name].includes(last);
-    if (best.deviceBytes <= budgetBytes || !mayExceed) continue;
+    if (best.deviceBytes <= budgetBytes || !mayExceed(space, name, { last })) continue;
     const extreme = (await search.estimate({ ...best.strategy, [name]: value }))!;
     if (savesMemory(extreme, best)) best = await withFinestChunks(search, space, extreme.strategy);
   }
@@ -84,6 +83,52 @@ async function withBisected(
     if (leanest.deviceBytes <= budgetBytes) return await withFirstThatFits(search, space, name, leanest, budgetBytes);
     if (savesMemory(leanest, smallest)) smallest = leanest;
     else if (value > start.strategy[across]) break;
+  }
+  return smallest;
+}
+
+/** Whether a field may take its extreme value. It may not if it is fixed. */
+function mayExceed(space: SearchSpace, name: Dimension, { last }: { last: number }): boolean {
+  return space[name].length > 1 && space[name].includes(last);
+}
+
+/**
+ * Approximates the lowest peak of a space with a few estimates, where a search takes hundreds. It takes each technique
+ * as far as it goes, and stops as soon as the budget is met. Undefined if the model refuses such a strategy.
+ */
+export async function roughlySmallest(
+  search: StrategySearch,
+  space: SearchSpace,
+  budgetBytes: number,
+): Promise<Candidate | undefined> {
+  const leanestOf = (name: Dimension) =>
+    (techniques[name].moves?.direction === -1 ? Math.min : Math.max)(...space[name]);
+  const withLeanest = (strategy: Strategy, names: readonly Dimension[]): Strategy => ({
+    ...strategy,
+    ...Object.fromEntries(names.map((name) => [name, leanestOf(name)])),
+  });
+  const moved = dimensions.filter((name) => techniques[name].moves !== undefined);
+  const ordinary = await search.estimate(withLeanest(fastestStrategy(space), moved));
+  if (ordinary === undefined || ordinary.deviceBytes <= budgetBytes) return ordinary;
+
+  const extremes = lastResortsOf('extreme').filter((each) => mayExceed(space, each.name, each));
+  const chunked = withLeanest(ordinary.strategy, [
+    ...chunkDimensions,
+    ...lastResortsOf('bisected').map(({ name }) => name),
+  ]);
+  const extreme = { ...chunked, ...Object.fromEntries(extremes.map(({ name, value }) => [name, value])) };
+  let smallest = (await search.estimate(extreme))!;
+  // In these fields, the last value is not always the best.
+  const middleOf = (name: Dimension) => [name, space[name][Math.floor(space[name].length / 2)]!] as const;
+  const changes = [
+    Object.fromEntries(chunkDimensions.map(middleOf)),
+    ...lastResortsOf('restarted').map(({ name }) => ({ [name]: leanestOf(name) })),
+    ...lastResortsOf('bisected').map(({ across }) => ({ [across]: space[across][0]! })),
+  ];
+  for (const change of changes) {
+    if (smallest.deviceBytes <= budgetBytes) break;
+    const other = (await search.estimate({ ...smallest.strategy, ...change }))!;
+    if (other.deviceBytes < smallest.deviceBytes) smallest = other;
   }
   return smallest;
 }

@@ -93,7 +93,7 @@ describe('the last resorts', () => {
   const option = { space: { ...space, ...lastResorts, lossChunks: [1], regathered: [0] }, stateBytes: 0 };
 
   /** The MLP and the attention have equal peaks, so neither chunks nor groups help alone. Other plans need 1,700. */
-  async function choose(budgetBytes: number) {
+  async function choose(budgetBytes: number, isLong = false) {
     const tried: Strategy[] = [];
     const estimate = async (strategy: Strategy) => {
       tried.push(strategy);
@@ -103,13 +103,24 @@ describe('the last resorts', () => {
       return estimateOf(bytes, 100 + 10 * recomputation + rowChunks + headGroups + 30 * replay + 10 * queryBlocks);
     };
     const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
-    const { strategy } = await new ShardingSearch([option], costs, machine).choose(budgetBytes);
+    const { strategy } = await new ShardingSearch([{ ...option, isLong }], costs, {
+      ...machine,
+      deviceBytes: budgetBytes,
+    }).choose(budgetBytes);
     const { recomputation, rowChunks, headGroups, queryBlocks, replay } = strategy;
     return { tried, chosen: [recomputation, rowChunks, headGroups, replay, queryBlocks] };
   }
 
   it('are not even estimated if another plan fits', async () => {
     assert.deepEqual((await choose(1700)).tried.filter(usesLastResorts), []);
+  });
+
+  it('refuse long samples after a few estimates, and change no plan that fits', async () => {
+    const [quick, complete] = [await choose(400, true), await choose(400)];
+    assert.deepEqual(quick.chosen, complete.chosen);
+    assert.ok(4 * quick.tried.length <= complete.tried.length, `${quick.tried.length} of ${complete.tried.length}`);
+    for (const budgetBytes of [500, 550, 800, 1000, 1600, 1700])
+      assert.deepEqual((await choose(budgetBytes, true)).chosen, (await choose(budgetBytes)).chosen);
   });
 
   it('are taken in the order of their cost, and only as far as the budget requires', async () => {

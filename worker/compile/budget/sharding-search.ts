@@ -1,7 +1,7 @@
 import type { Machine } from '../machine.ts';
 import type { Strategy } from '../strategy.ts';
 import { type Candidate, canRun, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
-import { usesLastResorts, withLastResorts } from './last-resorts.ts';
+import { roughlySmallest, usesLastResorts, withLastResorts } from './last-resorts.ts';
 import { type EstimateStrategy, StrategySearch } from './search.ts';
 import { fastestStrategy, isInSpace, type SearchSpace } from './techniques.ts';
 
@@ -10,6 +10,8 @@ export interface ShardingOption {
   space: SearchSpace;
   /** The bytes of a rank's weights and optimizer state. No plan with this sharding can need less. */
   stateBytes: number;
+  /** Whether the samples are so long that the search must take shortcuts to refuse the job in time. */
+  isLong?: boolean;
 }
 
 type SearchedOption = ShardingOption & { search: StrategySearch };
@@ -19,6 +21,9 @@ export interface CostModel {
   /** Estimates the time of one optimizer update on a very fast network. `strategy` must be valid for the model. */
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
+
+/** A search may find a plan that is smaller than that of {@link roughlySmallest} by this factor. */
+const maxRoughExcess = 1.03;
 
 /** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
@@ -58,15 +63,30 @@ export class ShardingSearch {
    * @param mayUseLastResorts whether to go on if nothing else can run, which takes longer. See last-resorts.ts.
    */
   async choose(budgetBytes: number, mayUseLastResorts = true): Promise<Candidate> {
+    // A caller may aim below the job's own budget, and then wants a real search.
+    const limitBytes = Math.max(budgetBytes, this.#machine.deviceBytes);
+    const rough = await this.#roughlySmallest(limitBytes);
+    if (rough !== undefined && rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
     let best = await this.#bestWithin(budgetBytes, false, () => true);
     const isRunnable = best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
-    if (mayUseLastResorts && !isRunnable) best = await this.#bestWithin(budgetBytes, true, () => true);
+    if (mayUseLastResorts && !isRunnable) {
+      // A refusal may have named the peak of `rough` as a feasible budget, so it counts even if the search misses it.
+      const fallback = rough !== undefined && rough.deviceBytes <= budgetBytes ? rough : undefined;
+      best = (await this.#bestWithin(budgetBytes, true, () => true)) ?? fallback;
+    }
     if (best === undefined) return await this.smallest(mayUseLastResorts);
     const roomyBytes = (1 - headroomShare) * budgetBytes;
     if (this.#machine.device === 'cpu' || best.deviceBytes <= roomyBytes) return best;
     const isAllowed = (candidate: Candidate) => !this.#hasDrawback(candidate, best);
     const roomy = await this.#bestWithin(roomyBytes, usesLastResorts(best.strategy), isAllowed);
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
+  }
+
+  /** Undefined unless the samples are long, and there is a budget. See {@link roughlySmallest}. */
+  async #roughlySmallest(budgetBytes: number): Promise<Candidate | undefined> {
+    const [mostSharding] = this.spaces.at(-1)!.sharding;
+    const { search, space, isLong } = this.#options.find(({ space }) => space.sharding[0] === mostSharding)!;
+    return isLong && budgetBytes < Infinity ? await roughlySmallest(search, space, budgetBytes) : undefined;
   }
 
   /**
