@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import '@tensorflow/tfjs-backend-cpu';
-import { tf } from '../engine/tf.ts';
+import * as tf from '@tensorflow/tfjs-core';
 import { rotate } from './rotary.ts';
 
 describe('rotate', () => {

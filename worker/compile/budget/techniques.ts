@@ -326,8 +326,8 @@ export function leanestWith(sharding: ShardingKind, smallest: Strategy, { repeat
  * @param other if it is set, only the techniques in which the plan differs from this one are named
  */
 export function describeCandidate(candidate: Candidate, other?: Candidate): string {
-  const phraseOf = <Name extends keyof Strategy>(name: Name, of: Candidate | undefined) =>
-    of && techniques[name].describe(of.strategy[name], of);
+  const phraseOf = (name: keyof Strategy, of: Candidate | undefined) =>
+    of && (techniques[name] as Technique<unknown>).describe(of.strategy[name], of);
   const names = Object.keys(techniques) as (keyof Strategy)[];
   const differing = names.filter((name) => phraseOf(name, candidate) !== phraseOf(name, other));
   return differing.flatMap((name) => phraseOf(name, candidate) ?? []).join(', ');
