@@ -115,12 +115,15 @@ function minutes(from: number, to: number): number[] {
   return Array.from({ length: Math.floor((to - from) / every) + 1 }, (_, n) => from + n * every);
 }
 
-function legend(lines: readonly Line[], { height }: Size): string {
-  let at = margin.left;
+function legend(lines: readonly Line[], { width, height }: Size): string {
+  const widthOf = (name: string) => 34 + 7.2 * name.length;
+  const totalWidth = lines.reduce((sum, { name }) => sum + widthOf(name), 0);
+  // A long legend begins below the labels of the axis.
+  let at = Math.max(8, Math.min(margin.left, width - totalWidth));
   return lines
     .map(({ name, color }) => {
       const entry = `<rect x="${at}" y="${height - 16}" width="12" height="3" rx="1" fill="${color}"/>${text(at + 17, height - 11, name, 13, colors.text)}`;
-      at += 34 + 7.2 * name.length;
+      at += widthOf(name);
       return entry;
     })
     .join('');
