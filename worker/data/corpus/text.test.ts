@@ -57,6 +57,7 @@ describe('Text datasets', () => {
     assert.deepEqual(scope.summaries.values().next().value, {
       message:
         'pairs.jsonl: 3 rows (prompt-completion): 1 kept, 1 cut, 1 dropped; 2 samples of 4 tokens, 12.5 % padding',
+      messageIfPacked: 'pairs.jsonl: 3 rows (prompt-completion): 1 kept, 1 cut, 1 dropped; 2 samples of up to 4 tokens',
       warning:
         'pairs.jsonl: 1 of 3 rows was cut, and 1 of 3 rows was dropped; a sequenceLength of 6 would keep all, and it is 4',
       sample: '"AB⟦C<eos>⟧"',
