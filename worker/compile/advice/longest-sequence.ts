@@ -95,7 +95,7 @@ function estimateAlike({ search }: Planner, { strategy }: Candidate): Promise<Ca
   return search.estimate(clampedTo(search.spaceOf(strategy), strategy));
 }
 
-/** Keeps six significant bits, and a multiple of 8, so that the advice is a length that suits tensor cores and cuDNN. */
+/** Keeps six significant bits, and a multiple of 8, so that the advised length suits tensor cores and cuDNN. */
 function roundDown(length: number): number {
   const unit = Math.max(8, 2 ** (Math.floor(Math.log2(length)) - 5));
   const rounded = unit * Math.floor(length / unit);

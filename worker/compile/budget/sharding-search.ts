@@ -134,7 +134,7 @@ export class ShardingSearch {
         if (improves(candidate)) best = candidate;
       }
       if (unmetConstraints(fastest, machine).length > 0) continue;
-      // Even the fastest strategy fits. Later options only save memory, except that some sharding can be faster than none.
+      // Even the fastest strategy fits. Later options only save memory, but some sharding may be faster than none.
       if (isSharded) break;
       fitsWithoutSharding = true;
     }

@@ -57,7 +57,7 @@ export interface Moves {
   stepsPerUnit?: number;
 }
 
-/** How a field changes once no move makes the job fit. The kinds are in the order of their cost. See last-resorts.ts. */
+/** How a field changes once no move makes the job fit. The cheapest kind comes first. See last-resorts.ts. */
 export type LastResort =
   /** All fields of this kind take their next value together, for as long as that saves memory. */
   | { kind: 'together' }
@@ -160,7 +160,7 @@ export const techniques: { readonly [Name in keyof Strategy]: Technique<Strategy
     isInterpolated: true,
   },
 
-  /** The level of activation checkpointing, which is also called gradient checkpointing. See recomputation/select.ts. */
+  /** The level of activation checkpointing, also called gradient checkpointing. See recomputation/select.ts. */
   recomputation: {
     values: () => [...Array(maxRecomputationLevel + 1).keys()],
     describe(_, { recomputedFraction }) {

@@ -66,7 +66,7 @@ function programOf({ family, sizes, hasLora }: Job, packs: boolean) {
     const x = { input_ids, attention_mask: padded(() => 1), token_type_ids: padded(() => sizes.types * random()) };
     return { x, y: Int32Array.of(index % sizes.labels) };
   };
-  // These lengths make the planner choose a pass of `tokens` tokens. The real rows leave a different end of each unused.
+  // These lengths make the planner choose a pass of `tokens` tokens. The real rows fill only a part of it.
   const planned = { text: packs ? { rowLengths: { lengths: [tokens / rows], sequenceLength: length } } : {} };
   const options = {
     sequenceLength: length,

@@ -211,7 +211,7 @@ function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: Att
   const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
   if (gpu === undefined && attendsInTiles(shapes, call.attrs['causal'] === true)) {
-    // The loop over the tiles carries its sums in float32: the output, or the gradients of the queries, keys and values.
+    // The loop carries its sums in float32: the output, or the gradients of the queries, keys and values.
     const summed = isGradient
       ? elementsOf(shapes.q.shape) + 2 * elementsOf(shapes.k.shape)
       : elementsOf(shapes.q.shape);
