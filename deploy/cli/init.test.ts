@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse } from 'yaml';
 import { z } from 'zod';
+import example from '../examples/custom-program.ts';
 import { init } from './init.ts';
 import { readManifests } from './manifest.ts';
 
@@ -56,6 +57,23 @@ describe('hayate init', () => {
     writeFileSync(project, JSON.stringify({ extends: './tsconfig.json', compilerOptions: { paths } }));
     const { status, stdout } = spawnSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', project]);
     assert.equal(status, 0, String(stdout));
+  });
+
+  it('writes a program that validates only on points that it has not trained on', () => {
+    type Points = Iterable<{ x: Float32Array }>;
+    const { data, validation } = example as unknown as {
+      data: (shard: object) => Points;
+      validation: { data: () => Points };
+    };
+    const firstBatchOf = ([batch]: Points) =>
+      Array.from({ length: batch!.x.length / 2 }, (_, at) => batch!.x.subarray(2 * at, 2 * at + 2).join());
+    const samples = 200 * 64;
+    const trained = new Set(
+      firstBatchOf(data({ rank: 0, batchSize: samples, globalBatchSize: samples, startSample: 0 })),
+    );
+    const validated = firstBatchOf(validation.data());
+    assert.equal(validated.length, 1000);
+    assert.equal(validated.filter((point) => trained.has(point)).length, 0);
   });
 
   it('overwrites nothing', () => {

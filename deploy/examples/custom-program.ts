@@ -24,7 +24,7 @@ function moons(first: number, count: number): Batch {
   const y = Int32Array.from({ length: count }, (_, i) => (first + i) % 2);
   const x = Float32Array.from({ length: 2 * count }, (_, at) => {
     const moon = y[at >> 1]!;
-    const angle = Math.PI * (((first + (at >> 1)) * 0.618034) % 1);
+    const angle = Math.PI * (((first + (at >> 1)) * Math.SQRT2) % 1);
     return at % 2 === 0 ? moon + (1 - 2 * moon) * Math.cos(angle) : moon / 2 + (1 - 2 * moon) * Math.sin(angle);
   });
   return { x, y };
