@@ -78,7 +78,7 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
 export const failureMessages: Readonly<Record<FailureClass, string>> = {
   done: 'finished',
   configuration: 'the configuration is invalid; correct the manifest and apply it again',
-  program: 'the training program failed, and would fail again; correct it',
+  program: 'the training program failed, and would fail again; correct it, its parameters or its data',
   peerLost: 'lost a peer; another rank failed first',
   allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
   networkFailed: 'could not reach the other ranks through the network of the all-reduce, although none had failed',

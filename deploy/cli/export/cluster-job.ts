@@ -67,7 +67,7 @@ export async function* clusterJob(
       const advice =
         name === 'results'
           ? 'run the command where hayate up runs, without --context and --namespace'
-          : "pass the cluster's directory instead, as in 'hayate export .hayate'";
+          : `pass the cluster's directory instead, as in 'hayate ${name} .hayate'`;
       throw new CommandError('BadInput', `job ${source} is on a cluster of hayate up, which has no exec; ${advice}`);
     }
     const volume = await openVolume(

@@ -38,6 +38,8 @@ export interface FinishedRun {
 
 type Hint = readonly [purpose: string, command: string];
 
+const remedyHint: Hint = ['find a remedy', 'look up the reason in docs/reference/reasons.md'];
+
 /** Formats the hints at the end of a run. The report URLs come last, because terminals make them clickable. */
 export function nextSteps(run: FinishedRun, results: readonly JobResult[]): string[] {
   const { kind, directory, isVerbose } = run;
@@ -47,6 +49,7 @@ export function nextSteps(run: FinishedRun, results: readonly JobResult[]): stri
     ...results.flatMap((result) => exportHints(run, result, isVerbose === true || results.length === 1)),
     ...(results.length === 1 ? planHints(run, results[0]!) : []),
     ...(isVerbose || hasFailed ? [['read the logs', directory] as const] : []),
+    ...(results.some(({ state }) => state.phase === 'Failed') ? [remedyHint] : []),
     ...(isVerbose ? furtherHints(run, results) : []),
     ...(kind === 'start' ? [['train your own model', 'npx hayate init my-model'] as const] : []),
     ...results.flatMap(({ ranks }) => reportUrl(ranks[0] ?? {}) ?? []).map((url) => [pagePurpose, url] as const),

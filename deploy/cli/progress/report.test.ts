@@ -248,6 +248,11 @@ describe('nextSteps', () => {
     ]);
   });
 
+  it('names the page with the remedies after a failure', () => {
+    const failed = result({ state: { ...succeeded, phase: 'Failed' }, ranks: [] });
+    assert.equal(nextSteps(run, [failed]).at(-1), 'To find a remedy:  look up the reason in docs/reference/reasons.md');
+  });
+
   it('ends with the URL of the training report', () => {
     const tuned = withRank0({ model, fineTuned: { isAdapter: true, isCausal: true } });
     assert.deepEqual(nextSteps(run, [tuned]), [

@@ -63,7 +63,7 @@ describe('the report page', () => {
       'Gradient norm: 1.23',
       'Samples per second: 0.533 on average',
     ]);
-    const tokens = 'Tokens per second, with padding: 1,093 on average; 0.533 samples';
+    const tokens = 'Tokens per second, with padding: 1,093 on average; 0.533 samples/s';
     assert.equal(summaries({ tokensPerStep: 16_400 }).at(-1), tokens);
   });
 

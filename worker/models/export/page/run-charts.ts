@@ -133,7 +133,7 @@ function speedChart(spans: readonly Span[], steps: Scale, { globalBatchSize, tok
   const text = (rate: number) => (rate < 1000 ? formatRate(rate) : formatInteger(rate));
   const values = spans.map(({ seconds }) => (tokensPerStep ?? globalBatchSize) / Math.max(seconds, 1e-9));
   const meanOf = (perStep: number) => text(sumOver(spans, () => perStep) / sumOver(spans, ({ seconds }) => seconds));
-  const samples = tokensPerStep === undefined ? '' : `; ${meanOf(globalBatchSize)} samples`;
+  const samples = tokensPerStep === undefined ? '' : `; ${meanOf(globalBatchSize)} samples/s`;
   return {
     title: tokensPerStep === undefined ? 'Samples per second' : 'Tokens per second, with padding',
     summary: `${meanOf(tokensPerStep ?? globalBatchSize)} on average${samples}`,
