@@ -133,7 +133,8 @@ export function describeOverlap(comparison: ScheduleComparison, measured?: StepT
   if (measured === undefined || computeSeconds === undefined) return predicted;
   const exposedSeconds = measured.parts['communication'] ?? 0;
   const isExplained = exposedSeconds - (seconds - computeSeconds) <= maxUnexplainedShare * measured.seconds;
-  const caveat = `measured: ${formatSeconds(exposedSeconds)} exposed, which includes waiting for slower ranks`;
+  const exposed = `${formatSeconds(exposedSeconds)} exposed in a step of ${formatSeconds(measured.seconds)}`;
+  const caveat = `measured: ${exposed}, which includes waiting for slower ranks`;
   return isExplained ? predicted : `${predicted}; ${caveat}`;
 }
 

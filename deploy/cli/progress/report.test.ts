@@ -107,7 +107,10 @@ describe('reportLines', () => {
       overlapWith(0.1),
       '  overlap     predicted: 75 % of 40.0 ms of communication is hidden in both passes, with the weights sent in the order of use, so a step takes 100 ms instead of 130 ms without overlap',
     );
-    assert.match(overlapWith(0.09), /predicted: 100 % .*without overlap; measured: 10\.0 ms exposed/);
+    assert.match(
+      overlapWith(0.09),
+      /predicted: 100 % .*without overlap; measured: 10\.0 ms exposed in a step of 100 ms/,
+    );
   });
 
   it('claims no saving of recycling unless the report has both peaks', () => {

@@ -195,7 +195,7 @@ export class Saver {
       earlier === undefined
         ? 'to keep it, copy it or rename the job'
         : `that model is kept in ${keptModelDirectory(directory, earlier.uid)}; to leave it in place, rename the job, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
-    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; ${advice}`;
+    const message = `at its end, this job replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; ${advice}`;
     return [{ reason: 'ModelReplaced', message }];
   }
 
