@@ -22,8 +22,6 @@ export interface SearchOptions extends StepOptions {
   fixed?: Omit<FixedFields, 'sharding'> | undefined;
 }
 
-/** From this length on, samples allow so many chunks that a complete search can take minutes. */
-const minLongTokens = 2 ** 14;
 /** The search skips a micro-batch size if its padding would add more than this fraction to a rank's batch. */
 const maxPaddingShare = 0.15;
 
@@ -66,7 +64,7 @@ export function shardingOptions(
     const stateBytes =
       ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards;
     const spaces = searchSpacesOf({ ...job, shardingKind: sharding, gathersWeights: copyShards > 1 }, options.fixed);
-    return spaces.map((space) => ({ space, stateBytes, isLong: job.rows / job.samples >= minLongTokens }));
+    return spaces.map((space) => ({ space, stateBytes, sampleTokens: job.rows / job.samples }));
   });
 }
 

@@ -93,7 +93,7 @@ describe('the last resorts', () => {
   const option = { space: { ...space, ...lastResorts, lossChunks: [1], regathered: [0] }, stateBytes: 0 };
 
   /** The MLP and the attention have equal peaks, so neither chunks nor groups help alone. Other plans need 1,700. */
-  async function choose(budgetBytes: number, isLong = false) {
+  async function choose(budgetBytes: number, sampleTokens = 0) {
     const tried: Strategy[] = [];
     const estimate = async (strategy: Strategy) => {
       tried.push(strategy);
@@ -103,7 +103,7 @@ describe('the last resorts', () => {
       return estimateOf(bytes, 100 + 10 * recomputation + rowChunks + headGroups + 30 * replay + 10 * queryBlocks);
     };
     const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
-    const { strategy } = await new ShardingSearch([{ ...option, isLong }], costs, {
+    const { strategy } = await new ShardingSearch([{ ...option, sampleTokens }], costs, {
       ...machine,
       deviceBytes: budgetBytes,
     }).choose(budgetBytes);
@@ -116,11 +116,27 @@ describe('the last resorts', () => {
   });
 
   it('refuse long samples after a few estimates, and change no plan that fits', async () => {
-    const [quick, complete] = [await choose(400, true), await choose(400)];
+    const [quick, complete] = [await choose(400, 2 ** 17), await choose(400)];
     assert.deepEqual(quick.chosen, complete.chosen);
     assert.ok(4 * quick.tried.length <= complete.tried.length, `${quick.tried.length} of ${complete.tried.length}`);
     for (const budgetBytes of [500, 550, 800, 1000, 1600, 1700])
-      assert.deepEqual((await choose(budgetBytes, true)).chosen, (await choose(budgetBytes)).chosen);
+      assert.deepEqual((await choose(budgetBytes, 2 ** 17)).chosen, (await choose(budgetBytes)).chosen);
+  });
+
+  it('fit long samples whose lowest peak is not at the end of each technique', async () => {
+    const tried: Strategy[] = [];
+    const estimate = async (strategy: Strategy) => {
+      tried.push(strategy);
+      return estimateOf([2000, 1500, 1000, 1300][strategy.recomputation] ?? 1300, 100 + strategy.recomputation);
+    };
+    const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
+    const peakWithin = async (deviceBytes: number) => {
+      const search = new ShardingSearch([{ ...option, sampleTokens: 2 ** 15 }], costs, { ...machine, deviceBytes });
+      return (await search.choose(deviceBytes)).deviceBytes;
+    };
+    assert.equal(await peakWithin(800), 1300);
+    assert.ok(tried.length < 10, `a hopeless job takes ${tried.length} estimates`);
+    assert.equal(await peakWithin(1000), 1000);
   });
 
   it('are taken in the order of their cost, and only as far as the budget requires', async () => {

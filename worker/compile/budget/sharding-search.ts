@@ -10,8 +10,8 @@ export interface ShardingOption {
   space: SearchSpace;
   /** The bytes of a rank's weights and optimizer state. No plan with this sharding can need less. */
   stateBytes: number;
-  /** Whether the samples are so long that the search must take shortcuts to refuse the job in time. */
-  isLong?: boolean;
+  /** The length of a sample. Long samples allow so many chunks that the search must take shortcuts to refuse a job. */
+  sampleTokens?: number;
 }
 
 type SearchedOption = ShardingOption & { search: StrategySearch };
@@ -22,8 +22,15 @@ export interface CostModel {
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
-/** A search may find a plan that is smaller than that of {@link roughlySmallest} by this factor. */
-const maxRoughExcess = 1.03;
+/**
+ * A job with long samples is refused without a search if {@link roughlySmallest} exceeds its budget by `maxExcess`.
+ * That peak can be 30 % above the lowest one, because more recomputation or more segments may need more memory. Only
+ * the longest samples, whose search takes many minutes, therefore have a narrow margin.
+ */
+const quickRefusals = [
+  { minTokens: 2 ** 17, maxExcess: 1.03 },
+  { minTokens: 2 ** 14, maxExcess: 1.5 },
+];
 
 /** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
@@ -65,8 +72,8 @@ export class ShardingSearch {
   async choose(budgetBytes: number, mayUseLastResorts = true): Promise<Candidate> {
     // A caller may aim below the job's own budget, and then wants a real search.
     const limitBytes = Math.max(budgetBytes, this.#machine.deviceBytes);
-    const rough = await this.#roughlySmallest(limitBytes);
-    if (rough !== undefined && rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
+    const { rough, isHopeless } = await this.#roughlySmallest(limitBytes);
+    if (rough !== undefined && isHopeless) return rough;
     let best = await this.#bestWithin(budgetBytes, false, () => true);
     const isRunnable = best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
     if (mayUseLastResorts && !isRunnable) {
@@ -82,11 +89,14 @@ export class ShardingSearch {
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
   }
 
-  /** Undefined unless the samples are long, and there is a budget. See {@link roughlySmallest}. */
-  async #roughlySmallest(budgetBytes: number): Promise<Candidate | undefined> {
+  /** Has no candidate unless the samples are long, and there is a budget. See {@link quickRefusals}. */
+  async #roughlySmallest(budgetBytes: number): Promise<{ rough?: Candidate | undefined; isHopeless: boolean }> {
     const [mostSharding] = this.spaces.at(-1)!.sharding;
-    const { search, space, isLong } = this.#options.find(({ space }) => space.sharding[0] === mostSharding)!;
-    return isLong && budgetBytes < Infinity ? await roughlySmallest(search, space, budgetBytes) : undefined;
+    const { search, space, sampleTokens = 0 } = this.#options.find(({ space }) => space.sharding[0] === mostSharding)!;
+    const refusal = quickRefusals.find(({ minTokens }) => sampleTokens >= minTokens);
+    if (refusal === undefined || budgetBytes === Infinity) return { isHopeless: false };
+    const rough = await roughlySmallest(search, space, budgetBytes);
+    return { rough, isHopeless: rough !== undefined && rough.deviceBytes > refusal.maxExcess * budgetBytes };
   }
 
   /**
