@@ -91,7 +91,7 @@ export class Estimator {
     const isLinear = dimensions.every(
       (name) => !techniques[name].needsWholeModel || strategy[name] === plainStrategy[name],
     );
-    const depths = repeats && isLinear ? shallowDepths(repeats, strategy.forwardSegments) : undefined;
+    const depths = repeats && isLinear ? shallowDepths(repeats, this.#builder.forwardSegmentsOf(strategy)) : undefined;
     const canExtrapolate = depths?.every(({ periods }) => this.#builder.canFold(periods));
     const parts = canExtrapolate
       ? uniformStrategies(strategy).flatMap((uniform) =>
@@ -111,15 +111,14 @@ export class Estimator {
 
   /** @param periods how many of the model's repeated groups of layers to build. Undefined builds the whole model. */
   async #build(strategy: Strategy, periods: number | undefined, recycling: boolean): Promise<Sample | undefined> {
-    const { target, machine, traces } = this.#builder;
+    const { target, machine } = this.#builder;
     const step = await this.#builder.orderStep(strategy, periods, recycling);
     if (step === undefined) return undefined;
     const { graph, recomputation } = step;
     const nodeBytes = estimatedBytes(target)(graph);
     const { plan } = step.plan(() => nodeBytes);
-    const shareOfDepth = periods === undefined ? 1 : periods / traces.training.graph.repeats!.count;
-    const peaks =
-      periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, shareOfDepth * strategy.forwardSegments);
+    const segments = this.#builder.forwardSegmentsOf(strategy, periods);
+    const peaks = periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, segments);
     peaks.set('step', plan.peak.bytes);
     peaks.set('validation', plan.baseBytes + (await this.#validationBytesOf(strategy, step, periods)));
     const { countGraph } = (await this.#builder.traceOf(strategy))!;
@@ -139,7 +138,7 @@ export class Estimator {
    * cached, because it is the same for many strategies.
    */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
-    const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
+    const gathering = step.gathers && [strategy.sharding, this.#builder.forwardSegmentsOf(strategy)];
     const key = JSON.stringify([periods, withOnly('appliesToEvaluation', strategy, plainStrategy), gathering]);
     if (!this.#validationBytes.has(key)) {
       const ordered = await this.#builder.orderEvaluation(strategy, step, periods);
@@ -182,8 +181,8 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
  * layers. Both versions end in the same segments (separately compiled parts) as the full model. Returns undefined if
  * building both versions would be no less work than building the full model.
  */
-function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
-  const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
+function shallowDepths(repeats: Repeats, segments: number): { periods: number; weight: number }[] | undefined {
+  const segmentBlocks = blocksPerSegment(repeats, segments);
   // Find `cycle`, the smallest number of periods (repeated groups of layers) that fills a whole number of segments.
   let cycle = 1;
   while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
@@ -218,9 +217,9 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
  * all later layers are numbered from the end of the model, so that phase names match between models of different
  * depths. The first segment of repeated layers is left out, because it differs from all later segments.
  */
-function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
+function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, segments: number) {
   const repeats = graph.repeats!;
-  const segmentLayers = (blocksPerSegment(repeats, forwardSegments) * repeats.period) / repeats.blocks;
+  const segmentLayers = (blocksPerSegment(repeats, segments) * repeats.period) / repeats.blocks;
   const phaseOf = ({ role, layer }: Node) => {
     if (layer < repeats.firstLayer) return `${role} ${layer}`;
     const isInFirstRepeatedSegment = layer < repeats.firstLayer + segmentLayers;

@@ -141,10 +141,9 @@ export class PlanBuilder {
   ): Promise<OrderedStep | undefined> {
     const graph = await this.#stepGraph(strategy, periods);
     if (graph === undefined) return undefined;
-    const { optimizer, training } = this.traces;
+    const { optimizer } = this.traces;
     const { compiler } = this.target;
-    const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
-    const forwardSegments = depth * strategy.forwardSegments;
+    const forwardSegments = this.forwardSegmentsOf(strategy, periods);
     const packsRows = this.#trainsPackedRows(strategy);
     const options = { ...this.request, strategy: { ...strategy, forwardSegments }, recycling, packsRows };
     return compiler ? segmentedStep(graph, optimizer, options, compiler) : eagerStep(graph, optimizer, options);
@@ -181,6 +180,12 @@ export class PlanBuilder {
     const { training, evaluation } = this.traces;
     const graphs = evaluation === undefined ? [training.graph] : [training.graph, evaluation.graph];
     return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
+  }
+
+  /** The number of forward segments of the model, or of its version with `periods` repetitions of the layers. */
+  forwardSegmentsOf({ forwardSegments }: Strategy, periods?: number): number {
+    const shareOfDepth = periods === undefined ? 1 : periods / this.traces.training.graph.repeats!.count;
+    return shareOfDepth * forwardSegments;
   }
 
   microBatchSizeOf({ microBatches }: Strategy): number {
