@@ -177,7 +177,10 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       return predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, fields), {});
     };
     const { baseBytes } = await planWithin();
-    await assert.rejects(planWithin(`${Math.floor(baseBytes / 1024)}Ki`), /, or train fewer weights with LoRA/);
+    await assert.rejects(
+      planWithin(`${Math.floor(baseBytes / 1024)}Ki`),
+      /raise memory.budget, or use LoRA with quantization: nf4 and set/,
+    );
   });
 
   it('predicts a sharded job from the bytes that it sends', async () => {

@@ -151,10 +151,14 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
   if (trained > frozen && !isQuantized) {
     // LoRA would freeze random weights.
     const isPretrained = described.model.pretrained?.source !== undefined;
-    if (isPretrained)
-      remedies.push({ advice: 'train fewer weights with LoRA', savedBytes: savedByFreezing(frozenBytes) });
+    const lora = 'train fewer weights with LoRA';
+    if (isPretrained) remedies.push({ advice: lora, savedBytes: savedByFreezing(frozenBytes) });
     if (isPretrained && canQuantize)
-      remedies.push({ advice: 'use LoRA with quantization: nf4', savedBytes: savedByFreezing(nf4Bytes) });
+      remedies.push({
+        advice: 'use LoRA with quantization: nf4',
+        savedBytes: savedByFreezing(nf4Bytes),
+        includes: lora,
+      });
   } else if (canQuantize) {
     remedies.push({ advice: 'set quantization: nf4', savedBytes: ((frozenBytes - nf4Bytes) * frozen) / shards });
   } else if (isFp8) {
@@ -183,8 +187,8 @@ async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Rem
     const advice = await microBatchAdvice(planner, strategy);
     remedies.push({ advice, savedBytes: activationBytes * (1 - 1 / samples) });
   }
-  return remedies.map(({ advice, savedBytes }) => ({
-    advice,
+  return remedies.map(({ savedBytes, ...remedy }) => ({
+    ...remedy,
     savedBytes: deviceBytes - withAllocatorMargin(liveBytes - savedBytes, machine.device),
   }));
 }

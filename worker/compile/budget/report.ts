@@ -42,6 +42,8 @@ export function describeSmallPool(peakBytes: number, poolBytes: number): string 
 export interface Remedy {
   advice: string;
   savedBytes: number;
+  /** The advice of another remedy that this one contains, so that their savings do not add up. */
+  includes?: string;
 }
 
 export interface Refusal {
@@ -78,7 +80,8 @@ export function describeRefusal(refusal: Refusal): string {
 
   const missingBytes = deviceBytes - budgetBytes;
   const advice = remedies.filter(({ savedBytes }) => savedBytes >= missingBytes).map((remedy) => remedy.advice);
-  const partial = remedies.filter(({ savedBytes }) => savedBytes >= minPartialSaving * missingBytes);
+  const helpful = remedies.filter(({ savedBytes }) => savedBytes >= minPartialSaving * missingBytes);
+  const partial = helpful.filter((remedy) => !helpful.some(({ includes }) => includes === remedy.advice));
   const isCombinationEnough = partial.reduce((sum, { savedBytes }) => sum + savedBytes, 0) >= missingBytes;
   if (advice.length === 0 && isCombinationEnough) advice.push(partial.map((remedy) => remedy.advice).join(' and '));
   return (
