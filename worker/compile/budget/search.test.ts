@@ -2,27 +2,23 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
-import type { Strategy } from '../strategy.ts';
+import { plainStrategy, type Strategy } from '../strategy.ts';
 import { maxAdvisedRanks, smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { usesLastResorts } from './last-resorts.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
+import type { SearchSpace } from './techniques.ts';
 
-const space = {
+const plainSpace = Object.fromEntries(Object.entries(plainStrategy).map(([name, value]) => [name, [value]]));
+const space: SearchSpace = {
+  ...(plainSpace as unknown as SearchSpace),
   recomputation: [0, 1, 2, 3],
   forwardSegments: [4],
   lossChunks: [1, 2, 4],
-  rowChunks: [1],
-  headGroups: [1],
-  queryBlocks: [1],
-  replay: [0],
-  microBatches: [1],
   sharding: ['Full'],
-  padsRows: [false],
   regathered: [0, 1],
-  transposedCopies: [0],
-} as const;
+};
 const bytesOf = ({ recomputation, lossChunks, regathered }: Strategy) =>
   1000 - 160 * recomputation + 400 / lossChunks + (regathered ? 100 : 200);
 const machine = machineOf({}, undefined, 'float32');
