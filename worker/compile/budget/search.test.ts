@@ -112,7 +112,7 @@ describe('the last resorts', () => {
   });
 
   it('refuse long samples after a few estimates, and change no plan that fits', async () => {
-    const [quick, complete] = [await choose(400, 2 ** 17), await choose(400)];
+    const [quick, complete] = [await choose(300, 2 ** 17), await choose(300)];
     assert.deepEqual(quick.chosen, complete.chosen);
     assert.ok(4 * quick.tried.length <= complete.tried.length, `${quick.tried.length} of ${complete.tried.length}`);
     for (const budgetBytes of [500, 550, 800, 1000, 1600, 1700])
@@ -127,7 +127,7 @@ describe('the last resorts', () => {
     };
     const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
     const peakWithin = async (deviceBytes: number) => {
-      const search = new ShardingSearch([{ ...option, sampleTokens: 2 ** 15 }], costs, { ...machine, deviceBytes });
+      const search = new ShardingSearch([{ ...option, sampleTokens: 2 ** 19 }], costs, { ...machine, deviceBytes });
       return (await search.choose(deviceBytes)).deviceBytes;
     };
     assert.equal(await peakWithin(800), 1300);

@@ -22,15 +22,13 @@ export interface CostModel {
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
+/** From this length on, samples allow so many chunks that a complete search can take minutes. */
+const minLongTokens = 2 ** 14;
 /**
- * A job with long samples is refused without a search if {@link roughlySmallest} exceeds its budget by `maxExcess`.
- * That peak can be 30 % above the lowest one, because more recomputation or more segments may need more memory. Only
- * the longest samples, whose search takes many minutes, therefore have a narrow margin.
+ * A job with long samples is refused without a search if {@link roughlySmallest} exceeds its budget by this factor.
+ * That peak can be 30 % above the lowest one, because more recomputation or more segments may need more memory.
  */
-const quickRefusals = [
-  { minTokens: 2 ** 17, maxExcess: 1.03 },
-  { minTokens: 2 ** 14, maxExcess: 1.5 },
-];
+const maxRoughExcess = 1.5;
 
 /** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
@@ -72,8 +70,8 @@ export class ShardingSearch {
   async choose(budgetBytes: number, mayUseLastResorts = true): Promise<Candidate> {
     // A caller may aim below the job's own budget, and then wants a real search.
     const limitBytes = Math.max(budgetBytes, this.#machine.deviceBytes);
-    const { rough, isHopeless } = await this.#roughlySmallest(limitBytes);
-    if (rough !== undefined && isHopeless) return rough;
+    const rough = await this.#roughlySmallest(limitBytes);
+    if (rough !== undefined && rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
     let best = await this.#bestWithin(budgetBytes, false, () => true);
     const isRunnable = best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
     if (mayUseLastResorts && !isRunnable) {
@@ -89,14 +87,12 @@ export class ShardingSearch {
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
   }
 
-  /** Has no candidate unless the samples are long, and there is a budget. See {@link quickRefusals}. */
-  async #roughlySmallest(budgetBytes: number): Promise<{ rough?: Candidate | undefined; isHopeless: boolean }> {
+  /** Undefined unless the samples are long, and there is a budget. */
+  async #roughlySmallest(budgetBytes: number): Promise<Candidate | undefined> {
     const [mostSharding] = this.spaces.at(-1)!.sharding;
     const { search, space, sampleTokens = 0 } = this.#options.find(({ space }) => space.sharding[0] === mostSharding)!;
-    const refusal = quickRefusals.find(({ minTokens }) => sampleTokens >= minTokens);
-    if (refusal === undefined || budgetBytes === Infinity) return { isHopeless: false };
-    const rough = await roughlySmallest(search, space, budgetBytes);
-    return { rough, isHopeless: rough !== undefined && rough.deviceBytes > refusal.maxExcess * budgetBytes };
+    if (sampleTokens < minLongTokens || budgetBytes === Infinity) return undefined;
+    return await roughlySmallest(search, space, budgetBytes);
   }
 
   /**
