@@ -1,6 +1,7 @@
 import type { EagerEngine, Engine } from '../../worker/engine/engine.ts';
 import type { Graph, Node } from '../../worker/graph/graph.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
+import type { WorkSeconds } from '../../worker/step/step-meter.ts';
 
 /** Time spent in one kind of call or in one graph node. */
 export interface ProfileEntry {
@@ -125,6 +126,13 @@ interface Total {
   name: string;
   calls: number;
   milliseconds: number;
+}
+
+/** For example `forward 40.12 ms, backward 55.30 ms`. */
+export function describeWork(workSeconds: WorkSeconds): string {
+  return Object.entries(workSeconds)
+    .map(([work, seconds]) => `${work} ${(1000 * seconds).toPrecision(4)} ms`)
+    .join(', ');
 }
 
 /** Formats a profile for the terminal. */

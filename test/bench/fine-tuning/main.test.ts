@@ -17,11 +17,14 @@ async function bench(...args: string[]): Promise<readonly Result[]> {
 describe('bench fine-tuning @native', function () {
   this.timeout(900_000);
 
-  it("saves Hayate's budget and plan with its result", async () => {
+  it("saves Hayate's budget, plan and parts of a step with its result", async () => {
     const results = await bench('--sides', 'hayate', '--memory-budget', '1Gi');
     const strategy = { microBatches: 1, recomputation: 0, lossChunks: 1 };
     assert.equal(results.length, 1);
     assert.partialDeepStrictEqual(results[0], { case: 'tiny', plan: { budgetBytes: 2 ** 30, strategy } });
+    const { workSeconds, windowSeconds } = results[0]!;
+    const partsSeconds = Object.values(workSeconds!).reduce((sum, each) => sum + each, 0);
+    assert.ok(partsSeconds > 0 && partsSeconds <= windowSeconds, `${partsSeconds} of ${windowSeconds} s`);
   });
 
   it('refuses a variant of the peer that does not suit a later case, before the first case runs', async () => {

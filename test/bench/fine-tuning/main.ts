@@ -4,8 +4,10 @@ import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import type { Strategy } from '../../../worker/compile/strategy.ts';
 import { formatBytes, formatInteger, formatPercent } from '../../../worker/format.ts';
+import type { WorkSeconds } from '../../../worker/step/step-meter.ts';
 import { type BenchDocument, bytesOption, integerOption, machineWith } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
+import { describeWork } from '../profile.ts';
 import { flags, sidesOption } from '../pytorch/options.ts';
 import { type Case, cases, packedBatch } from './cases.ts';
 
@@ -62,12 +64,15 @@ interface Figures {
   allocatorReservedBytes: number | null;
 }
 
-/** A peer's results have the fields of their variant, and Hayate's result has a plan. */
+/** A peer's results have the fields of their variant, and Hayate's result has a plan and the parts of a step. */
 export interface Result extends Figures, Partial<PeerVariant> {
   case: string;
   tokensPerStep: number;
   plan?: Plan;
+  workSeconds?: WorkSeconds;
 }
+
+type OwnFigures = Figures & Required<Pick<Result, 'plan' | 'workSeconds'>>;
 
 const unslothSides = ['unsloth', 'unsloth-checkpointing'];
 
@@ -109,6 +114,7 @@ export async function run(argv: string[]): Promise<void> {
     results.push({ case: name, tokensPerStep, ...ours });
     const speedup = best ? ` (${(best.windowSeconds / ours.windowSeconds).toFixed(2)}×)` : '';
     console.log(`  Hayate${speedup}: ${describeFigures(ours, tokensPerStep)}`);
+    console.log(`    a step takes ${(1000 * ours.windowSeconds).toPrecision(4)} ms: ${describeWork(ours.workSeconds)}`);
     for (const note of ours.plan.notes) console.log(`    ${note}`);
   }
   if (!values.json) return;
@@ -174,7 +180,7 @@ function checkedCase(name: string, variants: readonly PeerVariant[], { device, p
   return chosen;
 }
 
-function measureHayate(chosen: Case, budgetBytes: number | null, common: readonly string[]): Figures & { plan: Plan } {
+function measureHayate(chosen: Case, budgetBytes: number | null, common: readonly string[]): OwnFigures {
   const [result] = resultsOf(process.execPath, [
     pathOf('../main.ts'),
     ...'train --engine xla --resident-batch --json'.split(' '),
@@ -182,9 +188,15 @@ function measureHayate(chosen: Case, budgetBytes: number | null, common: readonl
     ...flags({ model: pathOf('./program.ts'), batch: chosen.batchSize, parameters: JSON.stringify(chosen) }),
     ...(budgetBytes === null ? [] : flags({ 'memory-budget': budgetBytes })),
   ]);
-  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, strategy, notes } = result as Figures &
-    Pick<Plan, 'strategy' | 'notes'>;
-  return { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, plan: { budgetBytes, strategy, notes } };
+  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, workSeconds, strategy, notes } =
+    result as OwnFigures & Pick<Plan, 'strategy' | 'notes'>;
+  return {
+    windowSeconds,
+    allocatorPeakBytes,
+    allocatorReservedBytes,
+    workSeconds,
+    plan: { budgetBytes, strategy, notes },
+  };
 }
 
 function describeVariant({ isUnsloth, attention, microBatches, checkpointing, liger }: PeerVariant): string {

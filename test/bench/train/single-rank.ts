@@ -1,10 +1,12 @@
 import { setImmediate } from 'node:timers/promises';
+import { works } from '@hayate/crds/step-time.ts';
 import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../../worker/compile/build.ts';
 import { initializeState, stateLayout } from '../../../worker/compile/initial-state.ts';
 import type { DeviceMemory } from '../../../worker/engine/engine.ts';
 import { type GradientReducer, singleRankReducer } from '../../../worker/step/gradient-reducer.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
+import type { WorkSeconds } from '../../../worker/step/step-meter.ts';
 import { Trainer } from '../../../worker/step/trainer.ts';
 
 /** Engines autotune and compile during the first step and the first weight update, so those are not timed. */
@@ -41,6 +43,7 @@ export async function trainSingleRank(
   const exposedSeconds: number[] = [];
   const losses: number[] = [];
   const stepPeaks: StepDone['stepPeak'][] = [];
+  const workTotals: WorkSeconds[] = [];
   const { engine } = training.request;
   let deviceMemory: DeviceMemory | undefined;
   let exact = true;
@@ -66,6 +69,7 @@ export async function trainSingleRank(
       if (message.step === observed) observer?.stop();
       seconds.push(message.seconds);
       exposedSeconds.push(message.exposedSeconds);
+      workTotals[message.step] = message.workSeconds ?? {};
       losses.push(message.loss ?? Number.NaN);
       if (message.warning !== undefined) {
         exact = false;
@@ -91,6 +95,11 @@ export async function trainSingleRank(
   if (engine.compiler === undefined) await trainer.finish(async () => state);
   const first = endedMs[warmupSteps]!;
   const last = endedMs[counted]!;
+  const timedWork = works.map((work) => {
+    const total = (workTotals[counted]?.[work] ?? 0) - (workTotals[warmupSteps]?.[work] ?? 0);
+    return [work, total / steps] as const;
+  });
+  const workSeconds: WorkSeconds = Object.fromEntries(timedWork.filter(([, each]) => each > 0));
   return {
     peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */
@@ -102,6 +111,8 @@ export async function trainSingleRank(
     exposedSeconds: exposedSeconds.slice(warmupSteps, counted),
     /** Wall time of the timed steps divided by their number. */
     windowSeconds: (last - first) / 1000 / steps,
+    /** The parts of `windowSeconds`, by the device's own timer. */
+    workSeconds,
     /** Losses of all steps, including untimed ones. */
     losses,
     /** Whether live bytes matched the plan after every event. */

@@ -4,6 +4,7 @@ import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.t
 import type { Strategy } from '../../../worker/compile/strategy.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { elementsOf } from '../../../worker/engine/tensor.ts';
+import type { WorkSeconds } from '../../../worker/step/step-meter.ts';
 import { median } from '../document.ts';
 import { openBenchEngine } from '../engine-options.ts';
 import { maxWasmBytes, type trainingOf } from '../models.ts';
@@ -56,6 +57,7 @@ export interface Measured {
     strategy: Strategy;
     notes: readonly string[];
     losses: readonly number[];
+    workSeconds: WorkSeconds;
   };
 }
 
@@ -99,6 +101,7 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
     allocatorPeakBytes = null,
     allocatorReservedBytes = null,
     firstStepSeconds,
+    workSeconds,
     ...measured
   } = await trainSingleRank(training, options.steps, options.warmupSteps, {
     pause: () => pause?.({ isWarm: true }),
@@ -117,7 +120,15 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
     allocatorReservedBytes,
     ...(profile && { profile }),
     ...(compilation && {
-      xla: { compilation, firstStepSeconds, trainableParameters, strategy, notes, losses: measured.losses },
+      xla: {
+        compilation,
+        firstStepSeconds,
+        trainableParameters,
+        strategy,
+        notes,
+        losses: measured.losses,
+        workSeconds,
+      },
     }),
   };
 }

@@ -7,7 +7,7 @@ import { type BenchDocument, bytesOption, integerOption, machineWith } from '../
 import { engineOptions, engineSettings } from '../engine-options.ts';
 import { modelNamed, modelOptions, trainingOf } from '../models.ts';
 import { pause } from '../paused-process.ts';
-import { profileLines } from '../profile.ts';
+import { describeWork, profileLines } from '../profile.ts';
 import { runDistributed } from './distributed-report.ts';
 import { type EngineChoice, measure, type PlannerChoices, summaryOf, type TrainOptions } from './train-measure.ts';
 
@@ -179,6 +179,7 @@ ${model}, batch ${batch}, ${optimizer}, engine ${engine} on the ${device} in ${p
     const firstStep = `first step ${result.firstStepSeconds?.toFixed(1)} s`;
     console.log(`  compile  ${seconds.toFixed(1)} s for ${executables} executables, ${cached} cached; ${firstStep}`);
   }
+  if (result.workSeconds) console.log(`  parts    ${describeWork(result.workSeconds)}`);
   if (result.losses) console.log(`  loss     ${result.losses[0]?.toFixed(4)} → ${result.losses.at(-1)?.toFixed(4)}`);
   for (const note of result.notes ?? []) console.log(`  note     ${note}`);
   if (result.profile !== undefined) for (const line of profileLines(result.profile)) console.log(line);
