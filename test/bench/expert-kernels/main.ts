@@ -1,4 +1,6 @@
-/** `npm run bench -- expert-kernels`: times each Triton kernel of a layer of experts, with Hayate's tiles and others. */
+/**
+ * `npm run bench -- expert-kernels`: times each Triton kernel of a layer of experts, with Hayate's tiles and others.
+ */
 import { parseArgs } from 'node:util';
 import { interpretingClient } from '../../../worker/engine/xla/lowering/testing/interpreting-client.ts';
 import { openPjrtClient } from '../../../worker/engine/xla/pjrt/open.ts';

@@ -74,7 +74,9 @@ export async function compileAll(client: PjrtClient, matmuls: Matmul[], routing:
   return all;
 }
 
-/** The operands repeat their random numbers, because drawing 400 million takes long. A prime keeps the rows distinct. */
+/**
+ * The operands repeat their random numbers, because drawing 400 million takes long. A prime keeps the rows distinct.
+ */
 const period = 1_000_003;
 
 export class Bench {
