@@ -92,7 +92,7 @@ describe('hayate evaluate @e2e', function () {
     assertClose((await metricsOf('evaluate', 'labels.yaml', '--best'))['loss'], Math.min(...losses));
   });
 
-  it('warns if the best model is that of step 0, with advice that works', async () => {
+  it('warns if the best model is that of step 0, with advice that works @slow', async () => {
     const untrained = /warning +the best model of job labels is that of step 0.* leave out --best/;
     const evaluate = (...args: string[]) => hayate(root, work, 'evaluate', 'labels.yaml', ...args);
     const trained = await metricsOf('run', 'labels.yaml', ...set('learningRate=5', 'validationEverySteps=2'));
@@ -112,7 +112,7 @@ describe('hayate evaluate @e2e', function () {
     assert.doesNotMatch(await evaluate('--best'), /is that of step 0/);
   });
 
-  it('warns of an overlap only if the model has trained on the data, with advice that works', async () => {
+  it('warns of an overlap only if the model has trained on the data, with advice that works @slow', async () => {
     const overlap = /warning +the model has trained on \d+ of the \d+ scored rows/;
     const evaluate = (...args: string[]) =>
       hayate(root, work, 'evaluate', 'labels.yaml', '--model', 'job:other', ...args);

@@ -173,7 +173,7 @@ describe('the default export of a LoRA job @e2e', function () {
     assert.deepEqual(readJson('job/config.json').id2label, { 0: 'ham', 1: 'spam' });
   });
 
-  it('is not refused because of a later evaluation that has failed', async () => {
+  it('is not refused because of a later evaluation that has failed @slow', async () => {
     await run('causal-lm', { ...language, model: chatModel(), data: rows(chat) });
     rmSync(at('rows.jsonl'));
     await assert.rejects(hayate('run', 'job.yaml', '--set', 'training.steps=0'), { stdout: /job failed after/ });
@@ -188,7 +188,7 @@ describe('the default export of a LoRA job @e2e', function () {
     assert.ok(readJson('job/generation_config.json').eos_token_id.includes(0));
   });
 
-  it('is merged after an override of the config, also in a stage that continues the adapter', async () => {
+  it('is merged after an override of the config, also in a stage that continues the adapter @slow', async () => {
     await run('causal-lm', { ...language, model: chatModel(), data: rows(chat), config: { rms_norm_eps: 0.5 } });
     renameSync(stored('models/default/job'), at('first'));
     await run('causal-lm', { ...language, model: at('first'), data: rows(chat) });

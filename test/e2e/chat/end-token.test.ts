@@ -371,7 +371,7 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
       assert.deepEqual(heads, [[endId, 28, 29], [endId, 28, 29], undefined, undefined]);
     });
 
-    it('gives advice that trains the end token in a stage after plain text', async () => {
+    it('gives advice that trains the end token in a stage after plain text @slow', async () => {
       const model = baseModel('qwen3');
       rmSync(path.join(model, 'chat_template.jinja'));
       const onChats = { chatTemplate: jinja(template), learningRate: 0.1 };

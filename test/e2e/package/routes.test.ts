@@ -10,7 +10,7 @@ const root = path.resolve(import.meta.dirname, '../../..');
 /** The oldest Node that README allows, from the packages that also supply Hayate's own Node. */
 const oldestNode = `node-${process.platform}-${process.arch}@20.19.0`;
 
-describe('An installation with Node 20 @e2e @linux', function () {
+describe('An installation with Node 20 @e2e @linux @slow', function () {
   this.timeout(1_200_000);
   let directory: string;
   const at = (...parts: string[]) => path.join(directory, ...parts);
@@ -85,7 +85,7 @@ describe('An installation with Node 20 @e2e @linux', function () {
     assert.deepEqual(packagesOf('git'), packagesOf('pack'));
   });
 
-  it('from git installs XLA, and trains with it @slow', async () => {
+  it('from git installs XLA, and trains with it', async () => {
     const hayate = (...args: string[]) =>
       run(at('git'), 'env', `XDG_CACHE_HOME=${at('cache')}`, 'HAYATE_ENGINE=', 'npx', 'hayate', ...args);
     await hayate('install', 'cpu');
@@ -93,7 +93,7 @@ describe('An installation with Node 20 @e2e @linux', function () {
     assert.match(await hayate('run', 'on-xla/job.yaml'), /finished in [^]*\(engine xla/);
   });
 
-  it('from git without scripts says how to build it @slow', async () => {
+  it('from git without scripts says how to build it', async () => {
     const url = `git+file://${at('clone')}`;
     await install('unbuilt', '--ignore-scripts', url);
     await assert.rejects(run(at('unbuilt'), 'npx', 'hayate', '--version'), /uninstall hayate.* --ignore-scripts=false/);
