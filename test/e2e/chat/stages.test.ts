@@ -68,7 +68,8 @@ describe('stages of a tiny model @e2e', function () {
   });
   afterEach(() => hub.close());
   const short = ['training.epochs=null', 'training.steps=2', 'workers.replicas=1'];
-  const evaluation = [...short, 'training.steps=0', '.lora=null'];
+  // With the split of its training, an evaluation scores the same rows as that job's validation.
+  const evaluation = [...short, 'training.steps=0', '.lora=null', '.validationSplit=0.1'];
 
   it('are validated and planned together before the first has run', async () => {
     const files = ['chat-dpo.yaml', 'chat.yaml', ...setFlags(['workers.replicas=1'])];
