@@ -173,7 +173,8 @@ describe('data that is edited between a job, its resumption and a second stage',
     const spare = range(60).slice(20);
     const withTrained = [...range(20), spare.find((id) => !isValidated(id))!];
     await reasonsAfter(1, range(20));
-    assert.deepEqual(await reasonsAfter(2, withTrained), ['DatasetChanged']);
+    // Two steps do not improve this random model, so the best model is still that of step 0.
+    assert.deepEqual(await reasonsAfter(2, withTrained), ['DatasetChanged', 'NoImprovement']);
     assert.ok((await reasonsAfter(3, [...withTrained, spare.find(isValidated)!])).includes('BestModelReset'));
   });
 

@@ -212,8 +212,8 @@ describe('hayate plan --gpu without the plugin', () => {
   }).timeout(600_000);
 
   for (const [gpu, budget, expected] of [
-    ['h200', '40Gi', /plan two FP8 copies, no recomputation/],
-    ['h200', '3800Mi', /plan one FP8 copy, /],
+    ['h200', '40Gi', /budget 40\.0 GiB; two FP8 copies, no recomputation/],
+    ['h200', '3800Mi', /budget 3\.71 GiB; one FP8 copy, /],
     ['a100', '40Gi', /fp8 saves memory but no time, because this GPU cannot multiply in FP8/],
   ] as const)
     it(`says how FP8 runs on an ${gpu} with a budget of ${budget} @slow`, async () => {
