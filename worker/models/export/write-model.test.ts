@@ -97,6 +97,18 @@ describe('an exported model', () => {
     });
   });
 
+  it("removes an earlier model's ONNX files only with the other formats", async () => {
+    const onnxFiles = ['model.onnx', 'model.onnx.data'];
+    for (const name of onnxFiles) await writeFile(path.join(folder, name), '');
+    const { model, state } = await trained(1);
+    await writeModel(folder, trainedModel(model, state), ['safetensors'], defaultStorage);
+    assert.deepEqual(await readdir(folder), [...onnxFiles, 'model.safetensors']);
+    await writeModel(folder, trainedModel(model, state), ['safetensors'], defaultStorage, {
+      removesOtherFormats: true,
+    });
+    assert.deepEqual(await readdir(folder), ['model.safetensors']);
+  });
+
   it("keeps a LoRA adapter's base model if that is in the same folder, and replaces any other", async () => {
     await symlink(folder, path.join(folder, 'link'));
     const exportAdapter = async (base: string) => {

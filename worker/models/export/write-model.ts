@@ -144,7 +144,7 @@ export async function writeModel(
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-    (written.has('model.onnx') && name === 'model.onnx.data') ||
+    ((removesOtherFormats || written.has('model.onnx')) && /^model\.onnx(\.data)?$/.test(name)) ||
     (!keepsBase && replaces('huggingface') && (isReplaced(name) || isCopiedFile(name)));
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));
