@@ -292,7 +292,7 @@ describe('hayate @integration', () => {
     assert.ok(larger['exposedSeconds']! > own['exposedSeconds']!, out);
   });
 
-  it('gives each world size the time of the same manifest with that many workers', async () => {
+  it('gives each world size the time of the same manifest with that many workers @slow', async () => {
     const file = manifest('small', 'steps');
     type Planned = { cost: object; worlds: { cost: object }[] };
     const planned = async (...options: string[]) =>
@@ -318,7 +318,7 @@ describe('hayate @integration', () => {
     );
   });
 
-  it('ends quietly if its output is closed', async () => {
+  it('ends quietly if its output is closed @slow', async () => {
     const file = manifest('small', 'steps');
     for (const args of [
       ['help'],

@@ -51,7 +51,7 @@ describe('hayate validate', () => {
     assert.match(await outputOf({ typo: 1 }), /not checked: it needs Secret s3.*\n {2}warning: without it: .*typo/);
   });
 
-  it('checks an elastic job at its smaller sizes @integration', async function () {
+  it('checks an elastic job at its smaller sizes @integration @slow', async function () {
     this.timeout(120_000);
     const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
     using _ = { [Symbol.dispose]: () => rmSync(directory, { recursive: true }) };

@@ -50,7 +50,7 @@ describe('a LoRA job and its base model', function () {
     assert.ok(ratio > 3 && ratio <= 4, `it wrote ${ratio.toFixed(2)} times its adapter`);
   });
 
-  it('refuses a file that has changed or is missing, loses nothing, and resumes from a copy @e2e', async () => {
+  it('refuses a file that has changed or is missing, loses nothing, and resumes from a copy @e2e @slow', async () => {
     writeLlama(at('base'), 128, 1);
     cpSync(at('base'), at('copy'), { recursive: true });
     const expected = await complete(rig, { ...lora(at('base')), ...undisturbed, steps: 4 });

@@ -48,7 +48,7 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     await run({ ...again, attempt: 5, steps: 25 });
   });
 
-  it('resumes from the latest job with the given name, then from its own checkpoints', async () => {
+  it('resumes from the latest job with the given name, then from its own checkpoints @slow', async () => {
     await run({ jobUid: 'first', steps: 10 });
     await run({ jobUid: 'second', steps: 20 });
     await run({ jobUid: 'other', jobName: 'another', steps: 25 });

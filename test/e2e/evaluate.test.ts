@@ -61,7 +61,7 @@ describe('hayate evaluate @e2e', function () {
     assert.doesNotMatch(output, /training data|training on/);
   });
 
-  it('reads labels as indices if its training has, although they are also names of classes', async () => {
+  it('reads labels as indices if its training has, although they are also names of classes @slow', async () => {
     const write = (file: string, labels: number[]) =>
       writeFileSync(
         path.join(work, file),
@@ -136,7 +136,7 @@ describe('hayate evaluate @e2e', function () {
     return metricsOf('run', 'dpo.yaml', ...continued);
   }
 
-  it('compares DPO with the adapter that it has started from', async () => {
+  it('compares DPO with the adapter that it has started from @slow', async () => {
     const trained = await trainAfterAdapter();
     assert.ok(Math.abs(trained['rewardMargin']!) > 1e-3);
     const evaluated = await metricsOf('evaluate', 'dpo.yaml', ...continued);

@@ -180,7 +180,7 @@ describe('the default export of a LoRA job @e2e', function () {
     assert.match((await hayate('export', 'job')).stdout, /^job: LoRA adapter after 1 step/);
   });
 
-  it('is merged if the model stops at other tokens than its base', async () => {
+  it('is merged if the model stops at other tokens than its base @slow', async () => {
     const model = chatModel();
     writeFileSync(at('base/generation_config.json'), JSON.stringify({ eos_token_id: 5 }));
     await run('causal-lm', { ...language, model, data: rows(chat) });

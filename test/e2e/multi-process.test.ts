@@ -89,7 +89,7 @@ describe('a multi-process worker @e2e', function () {
     assert.deepEqual([termination?.class, termination?.rank, termination?.report?.totalSteps], ['killed', 1, 100_000]);
   });
 
-  it('exits with the status of the rank whose data threw', async () => {
+  it('exits with the status of the rank whose data threw @slow', async () => {
     const workers = rig.start({ ...single, parameters: { fault: { rank: 1, step: 4, kind: 'throw' } } });
     const [end] = await ends(workers);
     assert.deepEqual(

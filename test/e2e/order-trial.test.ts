@@ -20,7 +20,7 @@ describe('the trial of both orders @e2e', () => {
     everySteps: 20,
   } as const;
 
-  it('starts again after a stop, and gives the weights of a stated order despite validation and checkpoints', async () => {
+  it('starts again after a stop, and gives the weights of a stated order despite validation and checkpoints @slow', async () => {
     const stopped = rig.start({ ...job, parameters: { batchMs: 200 } });
     await stopped[0]!.waitForOutput(/wrote .*step-20/);
     stopped[1]!.signal('SIGTERM');

@@ -28,7 +28,7 @@ describe('workers with a sharded state @native', function () {
   const exported = (name: string) =>
     readFileSync(`${rig.directory}/checkpoints/models/default/${name}/model.safetensors`);
 
-  it('save through rank 0 if only it has the volume, and pass over a truncated shard', async () => {
+  it('save through rank 0 if only it has the volume, and pass over a truncated shard @slow', async () => {
     const job: WorkerGroupOptions = { worldSize: 2, steps: 8, everySteps: 5, env, envByWorker: volumeOnRank0() };
     const first = await complete(rig, { ...job, sharding: 'Optimizer' });
     assert.match(outputs(first.workers), /rank 1 cannot write to checkpoint.directory .* pass through rank 0/);

@@ -85,7 +85,7 @@ describe('what a run tells its user @e2e', function () {
     assert.match(out, /"gracePeriodSeconds":7,/);
   });
 
-  it('is the command that resumes after Ctrl-C', async () => {
+  it('is the command that resumes after Ctrl-C @slow', async () => {
     const interrupted = await run(['run', 'job.yaml', '--set', 'training.steps=10000000'], /step [1-9]\d*\//);
     assert.equal(interrupted.status, 130);
     const [, step, command] = /saved a checkpoint at step (\d+).*\n {2}npx hayate (.*)/.exec(interrupted.out) ?? [];

@@ -148,7 +148,7 @@ describe('a sharded run that is stopped during its final validation @native', fu
     return { codes, output: outputs(workers) };
   }
 
-  it('saves its shards, and then only validates and exports the weights of an undisturbed run', async () => {
+  it('saves its shards, and then only validates and exports the weights of an undisturbed run @slow', async () => {
     const { codes, output } = await stopInFinalValidation(true);
     assert.deepEqual(codes, [10, 143], output);
     assert.match(output, /stopped after step 10/);

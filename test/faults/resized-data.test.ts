@@ -52,7 +52,7 @@ describe('a job with epochs that resumes with another number of samples @e2e', f
     };
   }
 
-  it('reads each sample once per added epoch, with more samples and then with fewer', async () => {
+  it('reads each sample once per added epoch, with more samples and then with fewer @slow', async () => {
     // The sixth batch goes two samples beyond the epoch.
     assert.equal((await run(jobOf('first', undefined, 1, { numSamples: 22 }))).steps, 6);
 

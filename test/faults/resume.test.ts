@@ -168,7 +168,7 @@ describe('a job that resumes @e2e', function () {
     for (const name of Object.keys(changes)) await Promise.all([check(name, false), check(name, true)]);
   }).timeout(7_200_000);
 
-  it('keeps the best model of the job that it resumes from, and its warnings in later attempts', async () => {
+  it('keeps the best model of the job that it resumes from, and its warnings in later attempts @slow', async () => {
     await using next = new Job(halfway);
     const options = { ...resumeFrom, parameters: { note: 'a' } };
     await next.run(options);

@@ -381,7 +381,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
     });
 
   for (const head of ['trained rows of a tied head', 'LoRA with dropout on an untied lm_head'] as const)
-    it(`needs about the memory of a frozen head, with and without a chunked loss: ${head}`, async () => {
+    it(`needs about the memory of a frozen head, with and without a chunked loss: ${head} @slow`, async () => {
       const target = devicelessTarget(settings, gpuModels.find(({ name }) => name === 'h100')!, withPlugin);
       const config = { ...tinyLlama, vocab_size: 151_936, hidden_size: 128, head_dim: 64 };
       const bytesOf = async (name: OutputHeadName, lossChunks: number) => {
@@ -395,11 +395,11 @@ describe('compiling for a GPU without one @e2e @linux', function () {
       }
     });
 
-  for (const [copies, budget] of [
-    ['one FP8 copy', '420Mi'],
-    ['two FP8 copies', '40Gi'],
+  for (const [copies, budget, tag] of [
+    ['one FP8 copy', '420Mi', ''],
+    ['two FP8 copies', '40Gi', ' @slow'],
   ])
-    it(`calls cuBLASLt in FP8 for each projection in both passes, and never widens a weight: ${copies}`, async () => {
+    it(`calls cuBLASLt in FP8 for each projection in both passes, and never widens a weight: ${copies}${tag}`, async () => {
       using dumps = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-fp8-'));
       const config = { num_hidden_layers: 1, hidden_size: 4096, intermediate_size: 12_288, vocab_size: 64 };
       const job = [

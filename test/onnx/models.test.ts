@@ -132,7 +132,7 @@ describe('a model in ONNX Runtime @e2e', () => {
     assert.partialDeepStrictEqual(run!.operators, { Conv: 53, BatchNormalization: 53, Transpose: 1 });
   });
 
-  it('has a small graph for long recurrent layers', async () => {
+  it('has a small graph for long recurrent layers @slow', async () => {
     const recurrent = (create: () => Layer[]) => ({
       model: stack([100], () => [layers.embedding({ inputDim: 9, outputDim: 3, maskZero: true }), ...create()]),
     });

@@ -80,7 +80,7 @@ describe('A stage whose first job runs again', () => {
       assert.ok(relativeError(data, expected[key]!.data) < 1e-4, key);
   });
 
-  it('exports an adapter whose base a rerun leaves as it is, and finds that base in models/ once it is deleted', async () => {
+  it('exports an adapter whose base a rerun leaves as it is, and finds that base in models/ once it is deleted @slow', async () => {
     await run('chats.yaml');
     await run('stage.yaml');
     const kept = volume(uidOf('chats'), 'model');

@@ -114,7 +114,7 @@ describe('planted secrets @e2e', function () {
       return promisify(execFile)(process.execPath, args, options);
     };
 
-    it('a job reaches S3, the Hub and its data through the proxy, and its workers directly', async () => {
+    it('a job reaches S3, the Hub and its data through the proxy, and its workers directly @slow', async () => {
       const [s3, hub] = [await startS3Server(), new HubServer(fixture('llama3'))];
       try {
         hub.token = 'hf_PLANTED';

@@ -94,7 +94,7 @@ describe('Planner', function () {
     assert.equal(await advisedRanks(512, 256), '512');
   });
 
-  it('needs less memory with every sharding than without, also without a budget', async () => {
+  it('needs less memory with every sharding than without, also without a budget @slow', async () => {
     const cpu = (precision: 'float32' | 'bfloat16') => estimatedTarget({ device: 'cpu', precision }, true);
     const model: TrainingProgram['model'] = (tf) =>
       tf.sequential({ layers: Array.from({ length: 24 }, () => tf.layers.dense({ inputShape: [units], units })) });

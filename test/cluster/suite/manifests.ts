@@ -263,7 +263,7 @@ describe('A manifest', () => {
     assert.match(submitted, /leftover finished in/);
   });
 
-  it('is refused by hayate submit if an emptied mapping would become null, until it is emptied by hand', async () => {
+  it('is refused by hayate submit if an emptied mapping would become null, until it is emptied by hand @slow', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-emptied-'));
     const jobWith = (fields: string) =>
       runnable('emptied', `program: { builtin: mnist }\n    parameters: { lora: { ${fields} } }`);

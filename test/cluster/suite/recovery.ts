@@ -88,7 +88,7 @@ describe('A job with persistent checkpoints', () => {
   };
 
   // One test, because the hooks delete the job after it.
-  it('can be exported after it has finished, also without its ConfigMap, unless a quota forbids it', async () => {
+  it('can be exported after it has finished, also without its ConfigMap, unless a quota forbids it @slow', async () => {
     await assertExports('undisturbed');
 
     await kubectl('wait', '--for=jsonpath={.status.phase}=Succeeded', 'pod/undisturbed-w0-a1', '--timeout=5m');

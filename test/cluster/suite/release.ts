@@ -78,7 +78,7 @@ describe('npm run release', () => {
       await assert.rejects(release(changed, released), { stderr });
     });
 
-    it('completes an interrupted release, but only with the same code', async () => {
+    it('completes an interrupted release, but only with the same code @slow', async () => {
       const prefix = `${released}/interrupted`;
       const [from, to] = [released, prefix].map((each) => `${each}/hayate-operator:${version}`);
       await run('buildah', ['push', '--tls-verify=false', from!, `docker://${to}`]);

@@ -14,7 +14,7 @@ import { unmetRequirements } from '../requirements.ts';
 const previous = 'd4cefcd7b2131029364863ef5e1b5d92ef088d33';
 const root = path.resolve(import.meta.dirname, '../../..');
 
-// .ci/run runs this file by its name, despite the tag.
+// `.ci/run --slow` runs this file by its name, despite the tag.
 describe('an upgrade from the previous release, and a rollback @long @linux', () => {
   it('keep the images of jobs, which survive a killed worker and end with the right weights', async function () {
     this.timeout(7_200_000);

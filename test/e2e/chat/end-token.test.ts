@@ -355,7 +355,7 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
       );
     });
 
-    it('is trained by all ranks, and a resumed job keeps the choice of its checkpoint', async () => {
+    it('is trained by all ranks, and a resumed job keeps the choice of its checkpoint @slow', async () => {
       const model = untrainedModel('llama3');
       const job = (name: string, changes: object, resumeFrom?: string) => {
         const { training } = specOf({ model, prompts: [], ...changes }, { steps: resumeFrom ? 2 : 1 });

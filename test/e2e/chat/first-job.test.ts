@@ -244,7 +244,7 @@ describe('a small first job', function () {
       assert.equal((await predict(dryRunOf(parameters, { steps: 0 }), {})).duration, undefined);
     });
 
-    it('has the same epochs in validate, in plan and in the terminal @e2e', async () => {
+    it('has the same epochs in validate, in plan and in the terminal @e2e @slow', async () => {
       const parameters = { data: chats(), validationData: chats(), validationSplit: undefined, packing: false };
       const file = manifestOf('steps', specOf({ ...parameters, prompts: [] }, training, undefined, { replicas: 2 }));
       const message = 'training data: 6 steps with a batch size of 4 are 2 epochs of 12 samples\n';

@@ -53,7 +53,7 @@ describe('a fault of an emulated GPU @native', function () {
     assert.match(message, /^the GPU has faulted: .*is not in its all-reduce buffer/);
   });
 
-  it('is the cause if the query of free memory notices it first', async () => {
+  it('is the cause if the query of free memory notices it first @slow', async () => {
     // A rank queries the free memory once a second, so the job has to train for longer than that.
     const message = await assertDeviceFails('step', 'cuMemGetInfo_v2', { ...sharded, steps: 200 });
     assert.match(message, /^the GPU has faulted: .*querying the GPU's memory/);

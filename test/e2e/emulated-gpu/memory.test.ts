@@ -11,7 +11,7 @@ describe('the memory of emulated GPUs @native', function () {
   beforeEach(() => void (rig = new EmulatedGpuRig()));
   afterEach(() => rig.close());
 
-  it('holds a plan of just over half of it, together with the buffers of the collectives', async () => {
+  it('holds a plan of just over half of it, together with the buffers of the collectives @slow', async () => {
     const job = { program: programNamed('large-activations'), worldSize: 2, globalBatchSize: 8400, steps: 2 };
     // A pool that grew to the next power of two, or to 95 % of the GPU, would leave 27 MiB. The gradients have 37.
     const gpu = { memoryMiB: 16_384, contextMiB: 536, communicatorMiB: 192, connectionMiB: 64, executableMiB: 0 };

@@ -217,7 +217,7 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     );
   });
 
-  it('reports an expired login once, runs its plugin every 30 s, and goes on after the next login', async () => {
+  it('reports an expired login once, runs its plugin every 30 s, and goes on after the next login @slow', async () => {
     const printShortToken = printingToken({ expirationTimestamp: "'$(date -u -d +2sec +%FT%TZ)'" });
     const expired = configFile('expired');
     const failures = configFile('failures');

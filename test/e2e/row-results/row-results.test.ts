@@ -163,7 +163,7 @@ describe("the results of a validation's rows @e2e", function () {
     assert.equal(readFileSync(at('job-results/report.html'), 'utf8'), page);
   });
 
-  it('are the same with and without packing, also for texts that lie in several samples', async () => {
+  it('are the same with and without packing, also for texts that lie in several samples @slow', async () => {
     const data = file('texts.jsonl', 12, (text, index) => ({ text: text.repeat(1 + index) }));
     const parameters = { model: decoder(), data, validationData: data, sequenceLength: 16, prompts: [] };
     const packed = await run('causal-lm', parameters, { steps: 0 });

@@ -168,7 +168,7 @@ describe('the rows of an odd file', () => {
         );
   });
 
-  it('end at the limit of a row in a gzip file, also in blank lines', async () => {
+  it('end at the limit of a row in a gzip file, also in blank lines @slow', async () => {
     for (const [name, filler] of [
       ['a.txt.gz', 'a'],
       ['a.jsonl.gz', '\n'],

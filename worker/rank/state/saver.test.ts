@@ -55,7 +55,7 @@ describe('Saver with a state buffer', function () {
     }
   });
 
-  it('uploads a checkpoint that exceeds 10,000 of the smallest parts @integration', async function () {
+  it('uploads a checkpoint that exceeds 10,000 of the smallest parts @integration @slow', async function () {
     this.timeout(300_000);
     using server = await R2Server.start();
     const limits = { minPartBytes: 1024, maxParts: 10_000 };
