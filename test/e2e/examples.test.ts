@@ -22,7 +22,7 @@ describe('every example @e2e', () => {
   after(() => rm(directory, { recursive: true, force: true }));
 
   for (const example of examples) {
-    const tag = example.includes('digits') ? ' @slow' : '';
+    const tag = /digits|stripes/.test(example) ? ' @slow' : '';
     it(`runs to completion and reaches its target accuracy: ${path.basename(example)}${tag}`, async function () {
       this.timeout(240_000);
       const args = [hayate, 'run', path.join(root, example), '--json', '--directory', directory];

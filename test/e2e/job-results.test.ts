@@ -201,7 +201,7 @@ describe('the default export of a LoRA job @e2e', function () {
     await hayate('export', 'job', '--output', 'without-base', '--adapter');
   });
 
-  it('is the adapter if that loses nothing, also in a stage that continues it', async () => {
+  it('is the adapter if that loses nothing, also in a stage that continues it @slow', async () => {
     await run('causal-lm', { ...language, model: chatModel(), data: rows(chat) });
     assert.match((await hayate('export', 'job', '--output', 'first')).stdout, /^job: LoRA adapter/);
     await run('causal-lm', { ...language, model: at('first/job'), data: rows(chat) });

@@ -115,7 +115,7 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
     assert.equal(second, first);
   });
 
-  it('runs two jobs with `hayate up`: probes, progress, metrics and a restart', async () => {
+  it('runs two jobs with `hayate up`: probes, progress, metrics and a restart @slow', async () => {
     const up = hayate('up');
     await up.prints('Hayate is up');
     const endless = { ...training, steps: 1_000_000, parameters: { batchMs: 200 } };

@@ -118,7 +118,7 @@ describe('a job in S3 @e2e', function () {
     assert.match(await outputOf(resume('job')), /resuming from the checkpoint of step 10 of job s3:/);
   });
 
-  it('reads dataset shards and initial weights', async () => {
+  it('reads dataset shards and initial weights @slow', async () => {
     const tokens = new Uint8Array(Uint16Array.from({ length: 41 }, (_, at) => at % 8).buffer);
     for (const shard of ['00', '01']) await storage.write(`${directory}/data/${shard}.bin`, [tokens]);
     const parameters = { shards: `${directory}/data/{00..01}.bin` };

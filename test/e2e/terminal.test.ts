@@ -69,7 +69,7 @@ describe('what a run tells its user @e2e', function () {
     assert.match(out, /^line 49$/m);
   });
 
-  it('is the last output of the worker that failed, although only that of rank 0 is followed', async () => {
+  it('is the last output of the worker that failed, although only that of rank 0 is followed @slow', async () => {
     const printLines = "Array.from({ length: 50 }, (_, at) => console.log('line', at))";
     edit('startSample }) {', `startSample }) { if (rank === 1) throw new Error(String(${printLines}.length));`);
     const { status, out } = await run(['run', 'job.yaml', '--set', 'failurePolicy.maxRestarts=0']);

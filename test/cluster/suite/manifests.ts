@@ -137,7 +137,7 @@ describe('A manifest', () => {
     }
   });
 
-  it('with generated scalars, keys and nulls gives the same spec too, or the CLI refuses it with the line', async () => {
+  it('with generated scalars, keys and nulls gives the same spec too, or the CLI refuses it with the line @slow', async () => {
     const block = fc.oneof({ arbitrary: placedScalar, weight: 8 }, merge, serialized);
     const blocks = [...new Set(fc.sample(block, { seed, numRuns }))];
     const texts = blocks.map((each, index) => withParameters(`generated-${index}`, each));
@@ -184,7 +184,7 @@ describe('A manifest', () => {
     await waitForSuccess('dollars');
   });
 
-  it('follows the advice for templated rows and for an unknown setting, with kubectl apply', async () => {
+  it('follows the advice for templated rows and for an unknown setting, with kubectl apply @slow', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-advice-'));
     writeTinyChatModel(folder.path);
     const configFile = path.join(folder.path, 'config.json');
@@ -241,7 +241,7 @@ describe('A manifest', () => {
     assert.equal(await kubectl('get', 'pods', '--selector=hayate.dev/job=null-lora', '--output=name'), '');
   });
 
-  it('is refused by hayate submit until the parameters that only kubectl apply has set are removed', async () => {
+  it('is refused by hayate submit until the parameters that only kubectl apply has set are removed @slow', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-leftover-'));
     const suspended = (parameters: string) =>
       `${runnable('leftover', `program: { builtin: mnist }\n    parameters: ${parameters}`)}\n  suspend: true\n`;

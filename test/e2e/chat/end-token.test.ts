@@ -342,7 +342,7 @@ for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelFo
       return warned.map(({ job, message }) => [job, message]);
     }
 
-    it("gives a warning for each stage whose end token is new, in the job's status", async () => {
+    it("gives a warning for each stage whose end token is new, in the job's status @slow", async () => {
       // The export of the first stage lists the end token of the second stage, but not that of the third.
       const switching = specOf({ prompts: [], model: 'job:second', chatTemplate: jinja(templateEndingWith('<call>')) });
       const third = manifest('third', { ...switching, dependsOn: [{ name: 'second' }] });

@@ -153,11 +153,12 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
   }
 
   for (const kind of ['http', 'https', 'socks5'] as const) {
-    it(`passes through a proxy-url of the kind ${kind}`, async function () {
+    const tag = kind === 'http' ? '' : ' @slow';
+    it(`passes through a proxy-url of the kind ${kind}${tag}`, async function () {
       await assertWorks(this, kubeconfig({ ...hidden(), 'proxy-url': await gateway.startProxy(kind) }));
     });
 
-    it(`names a proxy of the kind ${kind} that rejects its password, and does not print the password`, async () => {
+    it(`names a proxy of the kind ${kind} that rejects its password, and does not print the password${tag}`, async () => {
       const proxyUrl = (await gateway.startProxy(kind)).replace('word@', 'wrong@');
       const text = await submitError(kubeconfig({ ...hidden(), 'proxy-url': proxyUrl }));
       assert.match(text, /is unreachable: the proxy 127\.0\.0\.1:\d+ opened no tunnel: .*Authentication/);
@@ -165,7 +166,7 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     });
   }
 
-  it('passes through HTTPS_PROXY, unless NO_PROXY names the cluster', async function () {
+  it('passes through HTTPS_PROXY, unless NO_PROXY names the cluster @slow', async function () {
     const env = { ...kubeconfig(hidden()), HTTPS_PROXY: await gateway.startProxy('http') };
     await assertWorks(this, env);
     assert.doesNotMatch(await submitError({ ...env, NO_PROXY: hiddenHost }), /proxy/i);
