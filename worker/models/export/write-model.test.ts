@@ -117,7 +117,7 @@ describe('an exported model', () => {
       await writeModel(folder, model, ['huggingface'], defaultStorage, { removesOtherFormats: true });
       return await readdir(folder);
     };
-    const base = ['config.json', 'model.safetensors', 'tokenizer.json'];
+    const base = ['config.json', 'model.onnx', 'model.safetensors', 'tokenizer.json'];
     const others = ['README.md', 'adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'link'];
     for (const name of base) await writeFile(path.join(folder, name), '');
     assert.deepEqual(await exportAdapter(path.join(folder, 'link')), [...others, ...base].sort());

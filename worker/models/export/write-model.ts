@@ -142,9 +142,10 @@ export async function writeModel(
   if (keepsBase && (options.merge || !exportsAdapter(model.layers.pretrained!)))
     throw new StorageError('unusable', `${folder} holds the base model; choose another directory with --output`);
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
+  const replacesOnnx = written.has('model.onnx') || (removesOtherFormats && !keepsBase);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-    ((removesOtherFormats || written.has('model.onnx')) && /^model\.onnx(\.data)?$/.test(name)) ||
+    (replacesOnnx && /^model\.onnx(\.data)?$/.test(name)) ||
     (!keepsBase && replaces('huggingface') && (isReplaced(name) || isCopiedFile(name)));
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));
