@@ -136,8 +136,8 @@ describe('all-reduce across processes @integration', () => {
   });
 
   it('names the rank that does not participate after the timeout', async () => {
-    // Must exceed thread startup time on a busy machine, or a slow starter would be blamed instead.
-    ranks = await startRanks({ worldSize: 4, channels: 1, timeoutMs: 2000 });
+    // Half of the timeout must exceed thread startup time on a busy machine, or a slow starter would be blamed instead.
+    ranks = await startRanks({ worldSize: 4, channels: 1, timeoutMs: 6000 });
     const plan = planOf(4, { order: 'Priority', algorithm: 'TwoShot', chunkBytes: 4096 });
     for (const rank of [0, 1, 3]) ranks[rank]!.send({ kind: 'steps', plan, steps });
     const failures = await Promise.all([0, 1, 3].map((rank) => ranks[rank]!.receive('failed')));

@@ -22,6 +22,12 @@ const planOf = (worldSize: number) =>
     algorithm: 'Auto',
   });
 
+/**
+ * A busy machine can pause a healthy rank, which is then rightly blamed for a timeout. So only faults that a timeout
+ * detects get a short one.
+ */
+const distantTimeoutMs = 60_000;
+
 describe('all-reduce with a faulty rank @integration', function () {
   this.timeout(120_000);
   let ranks: RankProcess[] = [];
@@ -29,22 +35,24 @@ describe('all-reduce with a faulty rank @integration', function () {
     await Promise.all(ranks.splice(0).map((rank) => rank.kill()));
   });
 
-  for (const [fault, signal, rounds, tag] of [
-    ['killed', 'SIGKILL', 3, ''],
-    ['stopped', 'SIGSTOP', 3, ''],
-    ['killed', 'SIGKILL', 5, ' @long'],
-    ['stopped', 'SIGSTOP', 5, ' @long'],
+  const killed = { fault: 'killed', signal: 'SIGKILL', code: 'peerLost', timeoutMs: distantTimeoutMs } as const;
+  const stopped = { fault: 'stopped', signal: 'SIGSTOP', code: 'allReduceTimeout', timeoutMs: 6000 } as const;
+  for (const [{ fault, signal, code, timeoutMs }, rounds, tag] of [
+    [killed, 3, ''],
+    [stopped, 3, ''],
+    [killed, 5, ' @long'],
+    [stopped, 5, ' @long'],
   ] as const)
     it(`names a rank that is ${fault} at any time, and lets the others exit${tag}`, async () => {
       for (let round = 0; round < rounds; round++) {
-        ranks = await startRanks({ worldSize: 3, channels: 1, timeoutMs: 1000 });
+        ranks = await startRanks({ worldSize: 3, channels: 1, timeoutMs });
         for (const rank of ranks) rank.send({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
         const faulty = round % 3;
         await new Promise((resolve) => setTimeout(resolve, Math.random() * 1500));
         ranks[faulty]!.child.kill(signal);
         const others = ranks.filter((_, rank) => rank !== faulty);
-        for (const { blamedRank } of await Promise.all(others.map((rank) => rank.receive('failed'))))
-          assert.equal(blamedRank, faulty);
+        for (const failure of await Promise.all(others.map((rank) => rank.receive('failed'))))
+          assert.deepEqual([failure.code, failure.blamedRank], [code, faulty], `rank ${faulty}: ${failure.message}`);
         const exits = others.map(({ child }) => once(child, 'exit'));
         for (const rank of others) rank.send({ kind: 'exit', code: 10 });
         assert.deepEqual(await Promise.all(exits), [
@@ -81,7 +89,7 @@ describe('all-reduce with a faulty rank @integration', function () {
           rank: 0,
           channels: 1,
           fence,
-          timeoutMs: 500,
+          timeoutMs: code === 'allReduceTimeout' ? 500 : distantTimeoutMs,
           connectTimeoutMs: 10_000,
         });
         const { connector } = await chooseTransport(transport, credentials);
