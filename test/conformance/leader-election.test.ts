@@ -56,8 +56,8 @@ describe('operators that share a lease', () => {
       return this.messages.some((message) => message.includes(part));
     }
 
-    until(part: string): Promise<void> {
-      return rig.until(`"${part}" in ${JSON.stringify(this.messages)}`, () => this.has(part));
+    until(part: string, timeoutMs?: number): Promise<void> {
+      return rig.until(`"${part}" in ${JSON.stringify(this.messages)}`, () => this.has(part), timeoutMs);
     }
 
     async close(): Promise<void> {
@@ -90,7 +90,8 @@ describe('operators that share a lease', () => {
       const cutOff = new Replica('a', 'hayate-operator', undefined, fastClock, kubeconfig(await proxy.listen()));
       await cutOff.until('the operator is running');
       const next = new Replica('b', 'hayate-operator', undefined, fastClock);
-      await next.until('the operator is running');
+      // The renewals until the crash, and the expiry of the lease, take nearly all of the default timeout.
+      await next.until('the operator is running', 60_000);
       assert.deepEqual([cutOff.isLost, cutOff.othersAtLoss], [true, 0]);
     } finally {
       proxy.close();
