@@ -90,7 +90,7 @@ describe('operators that share a lease', () => {
       const cutOff = new Replica('a', 'hayate-operator', undefined, fastClock, kubeconfig(await proxy.listen()));
       await cutOff.until('the operator is running');
       const next = new Replica('b', 'hayate-operator', undefined, fastClock);
-      // The renewals until the crash, and the expiry of the lease, take nearly all of the default timeout.
+      // The first replica renews its lease until the proxy fails. The lease then expires, after about 9 s in all.
       await next.until('the operator is running', 60_000);
       assert.deepEqual([cutOff.isLost, cutOff.othersAtLoss], [true, 0]);
     } finally {

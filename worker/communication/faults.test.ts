@@ -23,8 +23,8 @@ const planOf = (worldSize: number) =>
   });
 
 /**
- * A busy machine can pause a healthy rank, which is then rightly blamed for a timeout. So only faults that a timeout
- * detects get a short one.
+ * A busy machine can pause a healthy rank, which is then rightly blamed for a timeout. So a test has a short timeout
+ * only if the timeout is what detects its fault.
  */
 const distantTimeoutMs = 60_000;
 
