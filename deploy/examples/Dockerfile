@@ -1,2 +1,2 @@
-FROM registry.example.com/ml/hayate-worker:0.11.0
+FROM registry.example.com/ml/hayate-worker:0.12.0
 COPY custom-program.ts .

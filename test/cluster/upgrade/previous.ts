@@ -3,8 +3,8 @@ import path from 'node:path';
 import type * as Release from '../release.ts';
 import { UnavailableError } from '../requirements.ts';
 
-/** The previous release: the last commit that calls itself 0.10.0. */
-const previous = '1b11dfc8922ff0786bf2569fdc351b25c0fc1244';
+/** The previous release: the last commit that calls itself 0.11.0. */
+const previous = 'ef6bfc82af290c69b75ab713698a14ef63c46043';
 const root = path.resolve(import.meta.dirname, '../../..');
 
 /**
