@@ -46,6 +46,17 @@ describe('hayate plan --compare', () => {
     ]);
   });
 
+  it('marks a row that needs more memory than the pod has, unless its change requests that', () => {
+    const large = { ...figures, podHostBytes: 33 * gib };
+    const offloading = { name: 'offloading with 35Gi', change: { podMemoryGib: 35 }, changesResult: false };
+    const tables = [{ gpu: gpuNamed('l4'), own: large, alternatives: [{ ...offloading, ...large }] }];
+    assert.deepEqual(comparisonLines({ ...comparison, tables }, spec).slice(2), [
+      '   L4  10.0 s           200    30.0 GiB      ! 33Gi         10  as written',
+      '   L4  10.0 s           200    30.0 GiB        35Gi         10  offloading with 35Gi',
+      '  ! more than the 16.0 GiB of workers.template',
+    ]);
+  });
+
   it('gives each row its values for --set in JSON', () => {
     assert.partialDeepStrictEqual(comparisonEvent(comparison, spec), {
       rows: [

@@ -1,4 +1,5 @@
 /* The output of `hayate plan --compare`. */
+import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { formatBitRate, formatBytes, formatCount, formatRate, formatSeconds } from '@hayate/worker/format.ts';
@@ -6,7 +7,7 @@ import type { Change, Comparison, EstimatedAlternative, Figures } from '@hayate/
 import { memoryRequest, table } from '../format.ts';
 import { formatHours, hoursOf, nominalSteps } from './cost.ts';
 
-type Spec = Pick<TrainingJobSpec, 'workers' | 'training'>;
+type Spec = Pick<TrainingJobSpec, 'workers' | 'training' | 'checkpoint'>;
 
 const ownName = 'as written';
 
@@ -57,9 +58,17 @@ function rankHoursOf(figures: Figures, samples: number): number {
   return hoursOf(figures.ranks, (samples / figures.globalBatchSize) * figures.stepSeconds);
 }
 
-export function comparisonLines(comparison: Comparison, { training }: Spec): string[] {
+/** The memory that a row's pod needs. A change that raises the request names it with a margin. */
+function podBytesOf({ podHostBytes, change }: Figures & { change?: Change }): number {
+  return change?.podMemoryGib === undefined ? podHostBytes : change.podMemoryGib * 2 ** 30;
+}
+
+export function comparisonLines(comparison: Comparison, spec: Spec): string[] {
   const { name, device, steps = nominalSteps, bitsPerSecond, tables, warnings } = comparison;
-  const samples = steps * training.globalBatchSize;
+  const samples = steps * spec.training.globalBatchSize;
+  const { memoryBytes: declaredBytes = Infinity } = podResourcesOf(spec);
+  const exceedsPod = ({ podHostBytes, change }: Figures & { change?: Change }) =>
+    change?.podMemoryGib === undefined && podHostBytes > declaredBytes;
   const rows = tables.flatMap(({ gpu, own, alternatives }) => {
     const model = gpu === undefined ? [] : [gpu.name.toUpperCase()];
     return [
@@ -78,7 +87,7 @@ export function comparisonLines(comparison: Comparison, { training }: Spec): str
     formatSeconds(figures.stepSeconds),
     formatRate(rateOf(figures)),
     formatBytes(figures.peakBytes),
-    memoryRequest(figures.podHostBytes),
+    `${exceedsPod(figures) ? '! ' : ''}${memoryRequest(podBytesOf(figures))}`,
     formatHours(rankHoursOf(figures, samples)),
   ];
   const cells = rows.map(({ model, figures, change }) => [
@@ -92,6 +101,9 @@ export function comparisonLines(comparison: Comparison, { training }: Spec): str
     `${name}, estimated for ${formatCount(samples, 'sample')} at ${network}:`,
     ...table([[...rows[0]!.model.map(() => 'GPU'), ...titles, 'change'], ...cells]),
     ...(rows.some(({ change }) => change.endsWith('*')) ? ['  * changes the result of training'] : []),
+    ...(rows.some(({ figures }) => figures && exceedsPod(figures))
+      ? [`  ! more than the ${formatBytes(declaredBytes)} of workers.template`]
+      : []),
     ...(isAssumed ? ['  The GPU is assumed; name yours with --gpu.'] : []),
     ...warnings.map((warning) => `  warning: ${warning}`),
   ];

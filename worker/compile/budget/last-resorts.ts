@@ -23,6 +23,7 @@ export function lastResortsOf<Kind extends LastResort['kind']>(kind: Kind) {
   });
 }
 
+const movedDimensions = dimensions.filter((name) => techniques[name].moves !== undefined);
 const chunkDimensions = lastResortsOf('together').map(({ name }) => name);
 /** The search stops making chunks smaller once this many changes in a row have saved nothing. */
 const maxFailures = 2;
@@ -100,25 +101,18 @@ export const maxRoughExcess = 1.5;
 
 /**
  * Approximates the lowest peak of a space with a few estimates, where a search takes hundreds. It takes each technique
- * as far as it goes, and stops as soon as the budget is met. Undefined if the model refuses such a strategy.
+ * as far as it goes, and stops as soon as the budget is met.
  */
 export async function roughlySmallest(
   search: StrategySearch,
   space: SearchSpace,
   budgetBytes: number,
-): Promise<Candidate | undefined> {
-  const leanestOf = (name: Dimension) =>
-    (techniques[name].moves?.direction === -1 ? Math.min : Math.max)(...space[name]);
-  const withLeanest = (strategy: Strategy, names: readonly Dimension[]): Strategy => ({
-    ...strategy,
-    ...Object.fromEntries(names.map((name) => [name, leanestOf(name)])),
-  });
-  const moved = dimensions.filter((name) => techniques[name].moves !== undefined);
-  const ordinary = await search.estimate(withLeanest(fastestStrategy(space), moved));
-  if (ordinary === undefined || ordinary.deviceBytes <= budgetBytes) return ordinary;
+): Promise<Candidate> {
+  const ordinary = await leanestOrdinary(search, space);
+  if (ordinary.deviceBytes <= budgetBytes) return ordinary;
 
   const extremes = lastResortsOf('extreme').filter((each) => mayExceed(space, each.name, each));
-  const chunked = withLeanest(ordinary.strategy, [
+  const chunked = withLeanest(space, ordinary.strategy, [
     ...chunkDimensions,
     ...lastResortsOf('bisected').map(({ name }) => name),
   ]);
@@ -128,7 +122,7 @@ export async function roughlySmallest(
   const middleOf = (name: Dimension) => [name, space[name][Math.floor(space[name].length / 2)]!] as const;
   const changes = [
     Object.fromEntries(chunkDimensions.map(middleOf)),
-    ...lastResortsOf('restarted').map(({ name }) => ({ [name]: leanestOf(name) })),
+    ...lastResortsOf('restarted').map(({ name }) => ({ [name]: leanestOf(space, name) })),
     ...lastResortsOf('bisected').map(({ across }) => ({ [across]: space[across][0]! })),
   ];
   for (const change of changes) {
@@ -137,6 +131,52 @@ export async function roughlySmallest(
     if (other.deviceBytes < smallest.deviceBytes) smallest = other;
   }
   return smallest;
+}
+
+/**
+ * Like {@link roughlySmallest}. After a near miss, it also tries the other values of each ordinary field that needs no
+ * new trace, because the last value is not always the best.
+ */
+export async function nearlySmallest(
+  search: StrategySearch,
+  space: SearchSpace,
+  budgetBytes: number,
+): Promise<Candidate> {
+  const rough = await roughlySmallest(search, space, budgetBytes);
+  if (rough.deviceBytes <= budgetBytes || rough.deviceBytes > maxRoughExcess * budgetBytes) return rough;
+  let smallest = await leanestOrdinary(search, space);
+  for (const name of movedDimensions.filter((each) => !techniques[each].changesTrace)) {
+    for (const value of space[name]) {
+      const other = await search.estimate({ ...smallest.strategy, [name]: value });
+      if (other !== undefined && other.deviceBytes < smallest.deviceBytes) smallest = other;
+    }
+  }
+  return smallest.deviceBytes < rough.deviceBytes ? smallest : rough;
+}
+
+/** Takes each ordinary technique as far as the model allows. Not every loss can run in chunks, for example. */
+export async function leanestOrdinary(search: StrategySearch, space: SearchSpace): Promise<Candidate> {
+  const leanest = await search.estimate(withLeanest(space, fastestStrategy(space), movedDimensions));
+  if (leanest !== undefined) return leanest;
+  let allowed = (await search.estimate(fastestStrategy(space)))!;
+  for (const name of movedDimensions) {
+    const { direction } = techniques[name].moves!;
+    for (const value of space[name].toSorted((a, b) => direction * (b - a))) {
+      const candidate = await search.estimate({ ...allowed.strategy, [name]: value });
+      if (candidate === undefined) continue;
+      allowed = candidate;
+      break;
+    }
+  }
+  return allowed;
+}
+
+function leanestOf(space: SearchSpace, name: Dimension): number {
+  return (techniques[name].moves?.direction === -1 ? Math.min : Math.max)(...space[name]);
+}
+
+function withLeanest(space: SearchSpace, strategy: Strategy, names: readonly Dimension[]): Strategy {
+  return { ...strategy, ...Object.fromEntries(names.map((name) => [name, leanestOf(space, name)])) };
 }
 
 export function usesLastResorts(strategy: Strategy): boolean {

@@ -46,23 +46,30 @@ export class OffloadingSearch {
     const most = this.#shares.at(-1)!;
     const rough = await roughlySmallest(this.#search, this.#spaceWith(most), budgetBytes);
     const limitBytes = Math.max(budgetBytes, this.#machine.deviceBytes);
-    if (rough !== undefined && rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
+    if (rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
 
     let best: Candidate | undefined;
     const consider = async ({ strategy }: { strategy: Strategy }) => {
       const candidate = await this.#fitted(strategy, budgetBytes);
       if (candidate !== undefined && (best === undefined || isBetter(candidate, best, machine))) best = candidate;
     };
+    // A further step may trace the model again. It adds time, and at best offloads only what the weights require.
+    const mayImprove = async (candidate: Candidate) => {
+      await consider(candidate);
+      const bestCase = await this.#withLeastShare(candidate.strategy, (each) => each.residentBytes <= budgetBytes);
+      return isBetter({ ...bestCase!, deviceBytes: 0 }, best!, machine);
+    };
     for (const value of [most, this.#shares[0]!]) {
-      const path = await this.#search.descend(budgetBytes, fastestStrategy(this.#spaceWith(value)));
-      for (const candidate of path) await consider(candidate);
+      const start = fastestStrategy(this.#spaceWith(value));
+      await consider((await this.#search.descend(budgetBytes, start, dimensions, mayImprove)).at(-1)!);
     }
     if (unmetConstraints(best!, machine).length > 0) {
       const value = (await this.#mostThatHostCovers(best!.strategy)) ?? most;
-      if (value < most || best!.deviceBytes > budgetBytes) {
+      const { residentBytes } = (await this.#search.estimate({ ...best!.strategy, [share]: value }))!;
+      const mayFitHost = value < most && residentBytes <= budgetBytes;
+      if (mayFitHost || best!.deviceBytes > budgetBytes)
         await consider(await withLastResorts(this.#search, this.#spaceWith(value), budgetBytes));
-        if (rough !== undefined) await consider(rough);
-      }
+      await consider(rough);
     }
     // Times that differ by less than their resolution can form a cycle.
     const visited = new Set<Candidate>();
@@ -73,14 +80,23 @@ export class OffloadingSearch {
     return best!;
   }
 
+  /** A candidate with few activations, and so with a small share. {@link choose} falls back on it. */
+  async leanest(budgetBytes: number): Promise<Candidate | undefined> {
+    const rough = await roughlySmallest(this.#search, this.#spaceWith(this.#shares.at(-1)!), budgetBytes);
+    return await this.#fitted(rough.strategy, budgetBytes);
+  }
+
   #spaceWith(value: number): SearchSpace {
     return { ...this.#space, [share]: [value] };
   }
 
   /** Gives a strategy the least share that fits, or else the largest. Undefined if the model cannot use it. */
-  async #fitted(strategy: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
-    const fits = (candidate: Candidate | undefined) => candidate !== undefined && candidate.deviceBytes <= budgetBytes;
-    const least = await this.#firstShare(strategy, fits);
+  #fitted(strategy: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
+    return this.#withLeastShare(strategy, (candidate) => candidate.deviceBytes <= budgetBytes);
+  }
+
+  async #withLeastShare(strategy: Strategy, fits: (candidate: Candidate) => boolean): Promise<Candidate | undefined> {
+    const least = await this.#firstShare(strategy, (candidate) => candidate !== undefined && fits(candidate));
     return await this.#search.estimate({ ...strategy, [share]: this.#shares[least] ?? this.#shares.at(-1)! });
   }
 

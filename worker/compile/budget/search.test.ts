@@ -144,6 +144,57 @@ describe('the last resorts', () => {
   });
 });
 
+describe('the shortcuts of ShardingSearch', () => {
+  const splittable = { ...space, lossChunks: [1], regathered: [0], microBatches: [1, 2, 4, 8] };
+
+  /** @returns also the numbers of micro-batches that were estimated, each of which would take a trace */
+  function searchOf(stateBytes: number, activationsOf: (strategy: Strategy) => number, deviceBytes: number) {
+    const traced = new Set<number>();
+    const estimate = async (strategy: Strategy) => {
+      traced.add(strategy.microBatches);
+      return estimateOf(stateBytes + activationsOf(strategy), 100 + strategy.recomputation + strategy.microBatches);
+    };
+    const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
+    const options = [{ space: splittable, stateBytes }];
+    return { search: new ShardingSearch(options, costs, { ...machine, deviceBytes }), traced };
+  }
+
+  it('say from one trace whether a job fits, also if the most recomputation is not the leanest', async () => {
+    const activationsOf = ({ recomputation, microBatches }: Strategy) =>
+      [4000, 2400, 800, 1000][recomputation]! / microBatches;
+    const answers = [];
+    for (const budgetBytes of [599, 600]) {
+      const { search, traced } = searchOf(500, activationsOf, budgetBytes);
+      answers.push([await search.fits(budgetBytes), ...traced]);
+    }
+    assert.deepEqual(answers, [
+      [false, 8],
+      [true, 8],
+    ]);
+  });
+
+  it('never promise a fit that the search then misses, whatever the peaks are', async () => {
+    const peaks = fc.array(fc.integer({ min: 1, max: 100 }), { minLength: 16, maxLength: 16 });
+    const property = fc.asyncProperty(peaks, fc.integer({ min: 1, max: 100 }), async (bytes, budgetBytes) => {
+      const activationsOf = (each: Strategy) => bytes[4 * each.recomputation + Math.log2(each.microBatches)]!;
+      fc.pre(await searchOf(0, activationsOf, budgetBytes).search.fits(budgetBytes));
+      const chosen = await searchOf(0, activationsOf, budgetBytes).search.choose(budgetBytes);
+      assert.ok(chosen.deviceBytes <= budgetBytes);
+    });
+    await fc.assert(property);
+  });
+
+  it('refuse a job from one trace if its weights exceed the budget, and are most of its peak', async () => {
+    const activationsOf = ({ microBatches }: Strategy) => 800 / microBatches;
+    const tracesOf = async (stateBytes: number) => {
+      const { search, traced } = searchOf(stateBytes, activationsOf, 50);
+      assert.equal((await search.choose(50)).deviceBytes, stateBytes + 100);
+      return traced.size;
+    };
+    assert.deepEqual([await tracesOf(900), await tracesOf(100)], [1, 4]);
+  });
+});
+
 describe('ShardingSearch on a GPU', () => {
   interface Costs {
     /** Of the plan that leaves headroom, where the fastest one takes 100 s on any network. */

@@ -1,7 +1,14 @@
 import type { Machine } from '../machine.ts';
 import type { Strategy } from '../strategy.ts';
 import { type Candidate, canRun, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
-import { maxRoughExcess, roughlySmallest, usesLastResorts, withLastResorts } from './last-resorts.ts';
+import {
+  leanestOrdinary,
+  maxRoughExcess,
+  nearlySmallest,
+  roughlySmallest,
+  usesLastResorts,
+  withLastResorts,
+} from './last-resorts.ts';
 import { canOffload, OffloadingSearch } from './offloading-search.ts';
 import { type EstimateStrategy, StrategySearch } from './search.ts';
 import { dimensions, fastestStrategy, isInSpace, type SearchSpace, techniques } from './techniques.ts';
@@ -30,8 +37,8 @@ export interface CostModel {
 
 /** From this length on, samples allow so many chunks that a complete search can take minutes. */
 const minLongTokens = 2 ** 14;
-/** If some plan needs only this share of the budget, a search is sure enough to find one that fits. */
-const clearFitShare = 0.95;
+/** If the weights and the optimizer's state are this share of a peak, a search can lower that peak only a little. */
+const dominantStateShare = 0.85;
 /** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
 /**
@@ -109,30 +116,39 @@ export class ShardingSearch {
     return best ?? (await this.chooseResident(budgetBytes, mayUseLastResorts));
   }
 
-  /** Like {@link choose}, but gives up early, and then returns undefined. It may miss a plan that barely fits. */
+  /** Like {@link choose}, but does not search unless the job {@link fits}. */
   async chooseIfFits(budgetBytes: number): Promise<Candidate | undefined> {
-    let best: Candidate | undefined;
-    if (await this.#mayFitResident(budgetBytes)) best = await this.choose(budgetBytes);
-    else if (this.#mayOffload) best = await this.chooseOffloaded(budgetBytes);
-    return best && canRun(best, { ...this.#machine, deviceBytes: budgetBytes }) ? best : undefined;
+    const fitsAtOnce = canRun(await this.choose(Infinity), { ...this.#machine, deviceBytes: budgetBytes });
+    return fitsAtOnce || (await this.fits(budgetBytes)) ? await this.choose(budgetBytes) : undefined;
   }
 
-  /** Whether {@link chooseIfFits} would find a plan. That is often known without a search, which traces many sizes. */
+  /**
+   * Whether {@link choose} is sure to find a plan that can run. A search traces every size of micro-batch, and this
+   * traces only the smallest. It may miss a plan that barely fits.
+   */
   async fits(budgetBytes: number): Promise<boolean> {
-    const { search, space, stateBytes, sampleTokens = 0 } = this.#maxShardingOption;
-    // Only a search for long samples falls back on the rough plan. Any other may end slightly above it.
-    const deviceBytes = sampleTokens < minLongTokens ? clearFitShare * budgetBytes : budgetBytes;
-    const rough = stateBytes <= deviceBytes ? await roughlySmallest(search, space, deviceBytes) : undefined;
-    if (rough !== undefined && canRun(rough, { ...this.#machine, deviceBytes })) return true;
-    return (await this.chooseIfFits(budgetBytes)) !== undefined;
+    if ((await this.#leanestThatRuns(budgetBytes)) !== undefined) return true;
+    const machine = { ...this.#machine, deviceBytes: budgetBytes };
+    for (const { offloading, stateBytes, offloadableBytes = 0 } of this.#mayOffload ? this.#options : []) {
+      const leanest = stateBytes - offloadableBytes <= budgetBytes ? await offloading?.leanest(budgetBytes) : undefined;
+      if (leanest !== undefined && canRun(leanest, machine)) return true;
+    }
+    return false;
   }
 
-  async #mayFitResident(budgetBytes: number): Promise<boolean> {
-    const { search, space, stateBytes } = this.#maxShardingOption;
-    if (stateBytes > budgetBytes) return false;
-    if ((await search.choose(Infinity)).deviceBytes <= budgetBytes) return true;
-    const rough = await roughlySmallest(search, space, budgetBytes);
-    return rough === undefined || rough.deviceBytes - stateBytes <= maxRoughExcess * (budgetBytes - stateBytes);
+  /** Looks for a plan that can run among those with the least memory, whatever their speed. */
+  async #leanestThatRuns(budgetBytes: number): Promise<Candidate | undefined> {
+    const machine = { ...this.#machine, deviceBytes: budgetBytes };
+    let tooLarge: Candidate | undefined;
+    for (const { search, space, stateBytes } of this.#options.toReversed()) {
+      // Less sharding can help only where the pods lack shared storage.
+      if (tooLarge !== undefined && tooLarge.strategy.sharding !== space.sharding[0]) break;
+      if (stateBytes > budgetBytes) continue;
+      const leanest = await nearlySmallest(search, space, budgetBytes);
+      if (canRun(leanest, machine)) return leanest;
+      if (leanest.deviceBytes > budgetBytes) tooLarge = leanest;
+    }
+    return undefined;
   }
 
   get #maxShardingOption(): SearchedOption {
@@ -169,15 +185,14 @@ export class ShardingSearch {
    */
   async chooseResident(budgetBytes: number, mayUseLastResorts = true): Promise<Candidate> {
     // A caller may aim below the job's own budget, and then wants a real search.
-    const limitBytes = Math.max(budgetBytes, this.#machine.deviceBytes);
-    const rough = await this.#roughlySmallest(limitBytes);
-    if (rough !== undefined && rough.deviceBytes > maxRoughExcess * limitBytes) return rough;
+    const hopeless = await this.#ifHopeless(Math.max(budgetBytes, this.#machine.deviceBytes));
+    if (hopeless !== undefined) return hopeless;
     let best = await this.#bestWithin(budgetBytes, false, () => true);
-    const isRunnable = best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
-    if (mayUseLastResorts && !isRunnable) {
-      // A refusal may have named the peak of `rough` as a feasible budget, so it counts even if the search misses it.
-      const fallback = rough !== undefined && rough.deviceBytes <= budgetBytes ? rough : undefined;
-      best = (await this.#bestWithin(budgetBytes, true, () => true)) ?? fallback;
+    const isRunnable = () => best !== undefined && canRun(best, { ...this.#machine, deviceBytes: budgetBytes });
+    if (mayUseLastResorts && !isRunnable()) {
+      best = await this.#bestWithin(budgetBytes, true, () => true);
+      // A refusal may have advised this job because of its leanest plan, so that counts even if the search misses it.
+      if (!isRunnable()) best = (await this.#leanestThatRuns(budgetBytes)) ?? best;
     }
     if (best === undefined) return await this.smallest(mayUseLastResorts);
     if (this.#machine.device === 'cpu' || budgetBytes === Infinity) return best;
@@ -210,11 +225,16 @@ export class ShardingSearch {
     return (await isAsFast(last)) ? last : (path.at(-2) ?? chosen);
   }
 
-  /** Undefined unless the samples are long, and there is a budget. */
-  async #roughlySmallest(budgetBytes: number): Promise<Candidate | undefined> {
-    const { search, space, sampleTokens = 0 } = this.#maxShardingOption;
+  /** Returns about the smallest candidate, if a search is sure to fail and is not worth its time. */
+  async #ifHopeless(budgetBytes: number): Promise<Candidate | undefined> {
+    const { search, space, stateBytes, sampleTokens = 0 } = this.#maxShardingOption;
+    if (stateBytes > budgetBytes) {
+      const leanest = await leanestOrdinary(search, space);
+      if (stateBytes >= dominantStateShare * leanest.deviceBytes) return leanest;
+    }
     if (sampleTokens < minLongTokens || budgetBytes === Infinity) return undefined;
-    return await roughlySmallest(search, space, budgetBytes);
+    const rough = await roughlySmallest(search, space, budgetBytes);
+    return rough.deviceBytes > maxRoughExcess * budgetBytes ? rough : undefined;
   }
 
   /**
