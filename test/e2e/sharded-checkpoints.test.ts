@@ -26,8 +26,8 @@ describe('workers with a sharded state @native', function () {
   const volumeOnRank0 = () =>
     range(3).map((worker) => ({ HAYATE_VOLUME: worker === 0 ? rig.directory : `${rig.directory}/pod` }));
   const files = (pattern: string) => globSync(`${rig.directory}/checkpoints/${pattern}`).sort();
-  const exported = (name: string) =>
-    readFileSync(newestModel(`${rig.directory}/checkpoints`, name, 'model.safetensors'));
+  const exported = (name: string, folder = '') =>
+    readFileSync(newestModel(`${rig.directory}/checkpoints`, name, path.join(folder, 'model.safetensors')));
 
   it('save through rank 0 if only it has the volume, and pass over a truncated shard @slow', async () => {
     const job: WorkerGroupOptions = { worldSize: 2, steps: 8, everySteps: 5, env, envByWorker: volumeOnRank0() };
@@ -173,7 +173,7 @@ describe('workers with a sharded state @native', function () {
     const checkpoint = { resumeFrom: 'first' };
     const next: WorkerGroupOptions = { ...job, sharding: 'Full', worldSize: 3, steps: 15, jobUid: 'uid-2', checkpoint };
     assert.match(outputs((await complete(rig, next)).workers), /from step 10 to 15/);
-    assert.deepEqual(exported('job/best'), exported('first/best'));
-    assert.notDeepEqual(exported('job/best'), exported('job'));
+    assert.deepEqual(exported('job', 'best'), exported('first', 'best'));
+    assert.notDeepEqual(exported('job', 'best'), exported('job'));
   });
 });

@@ -32,7 +32,7 @@ describe('a GPU job with HAYATE_ENGINE=node, on the CPU build of tfjs-node @nati
     writeFileSync(
       path.join(directory, 'index.js'),
       `${required('../bench/stock-tensorflow/backend.ts')}.openStockBackend({ device: 'cpu', precision: 'float32' });
-      ${required('../../worker/engine/tf.ts')}.tf.findBackend('tensorflow').isUsingGpuDevice = ${reportsGpu};`,
+      ${required('../../node_modules/@tensorflow/tfjs-core')}.findBackend('tensorflow').isUsingGpuDevice = ${reportsGpu};`,
     );
   }
 

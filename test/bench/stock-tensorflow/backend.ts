@@ -2,12 +2,10 @@ import { existsSync, realpathSync } from 'node:fs';
 import { createRequire, registerHooks } from 'node:module';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { findBackend, type KernelBackend, registerBackend } from '@tensorflow/tfjs-core';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
-import { type Tf, tf } from '../../../worker/engine/tf.ts';
 import { nodeBackendName as name, polyfillNodeUtil } from '../../../worker/engine/tfjs/node-package.ts';
 import { type StockPaths, stockPaths } from './paths.ts';
-
-type NodeBackend = ReturnType<Tf['findBackend']>;
 
 /** The backend imports tfjs-core either directly or through the union package. */
 const core = '@tensorflow/tfjs-core';
@@ -15,7 +13,7 @@ const unionPackage = '@tensorflow/tfjs';
 
 /**
  * Opens the stock Node backend and registers it with this checkout's TensorFlow.js, because two copies of tfjs-core
- * cannot interoperate.
+ * cannot interoperate. A worker that runs from its bundle loads this file too, so it must not import Hayate's `tf`.
  * @throws RangeError if the backend is not installed, or if a GPU is requested.
  */
 export function openStockBackend({ device }: EngineSettings): { name: string } {
@@ -25,9 +23,9 @@ export function openStockBackend({ device }: EngineSettings): { name: string } {
     throw new RangeError('tfjs-node is not installed; run npm run bench -- stock-setup');
   }
   configure();
-  const opened = tf.findBackend(name) as NodeBackend | null;
+  const opened = findBackend(name) as KernelBackend | null;
   const backend = opened ?? load(paths);
-  if (opened === null) tf.registerBackend(name, () => backend);
+  if (opened === null) registerBackend(name, () => backend);
   return { name };
 }
 
@@ -37,7 +35,7 @@ function configure(): void {
   process.env['TF_ENABLE_ONEDNN_OPTS'] ??= '1';
 }
 
-function load({ directory, modules, binding }: StockPaths): NodeBackend {
+function load({ directory, modules, binding }: StockPaths): KernelBackend {
   const require = createRequire(new URL('../../../worker/engine/tf.ts', import.meta.url));
   const ourCore = require.resolve(core);
   const inside = `${pathToFileURL(realpathSync(directory)).href}/`;
@@ -51,7 +49,7 @@ function load({ directory, modules, binding }: StockPaths): NodeBackend {
   polyfillNodeUtil();
   const dist = path.join(modules, '@tensorflow/tfjs-node', 'dist');
   require(path.join(dist, 'register_all_kernels.js'));
-  type Constructor = new (binding: unknown, packageName: string) => NodeBackend;
+  type Constructor = new (binding: unknown, packageName: string) => KernelBackend;
   const { NodeJSKernelBackend } = require(path.join(dist, 'nodejs_kernel_backend.js')) as {
     NodeJSKernelBackend: Constructor;
   };

@@ -10,7 +10,7 @@ export interface Reached {
   trainingStartMs: number;
 }
 
-/** Undefined if the job has not trained yet, or if its operator is of release 0.10. */
+/** Undefined if the job has not trained yet. */
 export function reachedIn({ reached }: Pick<WorkerConfig, 'reached'>): Reached | undefined {
   if (reached?.trainingStartMs === undefined) return undefined;
   return { step: reached.step, repeatedSteps: reached.repeatedSteps ?? 0, trainingStartMs: reached.trainingStartMs };
