@@ -92,7 +92,10 @@ describe('a LoRA job and its base model', function () {
     const second = { ...lora('job:first'), steps: 1 };
     const refused = await failureOf(second);
     assert.partialDeepStrictEqual(refused, { code: 2, reason: 'BaseModelChanged' });
-    assert.match(refused.message, /first\/model was trained on \S+base, whose file model\.safetensors has changed/);
+    assert.match(
+      refused.message,
+      /default\/first\/first was trained on \S+base, whose file model\.safetensors has changed/,
+    );
     writeFileSync(file, content);
     await complete(rig, { ...second, attempt: 2 });
   });
