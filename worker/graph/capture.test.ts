@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
+import { TensorBuffer } from '@tensorflow/tfjs-core';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { generator } from '../engine/random.ts';
@@ -226,6 +228,24 @@ describe('captureTraining', () => {
     assert.notDeepEqual(mask(1, 0), mask(2, 0));
     assert.notDeepEqual(mask(1, 0), mask(1, 1));
     assert.ok(mask(1, 0).every((value) => value >= 0 && value < 1));
+  });
+
+  it('draws no dropout mask while it traces, and records the graph that TensorFlow.js would', async () => {
+    const traced = async (settings: { noiseShape?: number[] }) => {
+      const model = (t: Tf) => {
+        const dense = (more = {}) => t.layers.dense({ units: 4, kernelInitializer: 'ones', ...more });
+        const dropout = t.layers.dropout({ rate: 0.25, ...settings });
+        return t.sequential({ layers: [dense({ inputShape: [4] }), dropout, dense()] });
+      };
+      // TensorFlow.js draws each random tensor into a buffer.
+      const toTensor = mock.method(TensorBuffer.prototype, 'toTensor');
+      const { graph } = await captureTraining(request(program(model))).finally(() => toTensor.mock.restore());
+      return { draws: toTensor.mock.callCount(), graph: [graph.nodes, graph.values, graph.randomInputs] };
+    };
+    // With a noiseShape, the layer runs the code of TensorFlow.js.
+    const stock = await traced({ noiseShape: [8, 4] });
+    assert.ok(stock.draws > 0);
+    assert.deepEqual(await traced({}), { draws: 0, graph: stock.graph });
   });
 
   it('infers the mean and standard deviation of Gaussian noise', async () => {

@@ -1,5 +1,6 @@
 import * as tf from '@tensorflow/tfjs-core';
 import type { DecodingCache } from './decoding-cache.ts';
+import { withDropout } from './dropout.ts';
 import { rowStartsOf } from './packed-rows.ts';
 import { type Rotary, rotate } from './rotary.ts';
 
@@ -84,7 +85,7 @@ function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   const visible = visibleKeys(call, past);
   const masked = visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores;
   const weights = sinks ? softmaxWithSinks(masked, sinks) : tf.softmax(masked);
-  const mixed = tf.matMul(grouped(dropout > 0 ? tf.dropout(weights, dropout) : weights), grouped(swapHeads(v)));
+  const mixed = tf.matMul(grouped(dropout > 0 ? withDropout(weights, dropout) : weights), grouped(swapHeads(v)));
   const y = tf.reshape(mixed, [batchSize, heads, queries, headDim]);
   return swapHeads(mask && visible ? tf.mul(y, tf.max(visible, -1, true)) : y);
 }

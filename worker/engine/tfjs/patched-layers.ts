@@ -1,5 +1,6 @@
 import * as core from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
+import { withDropout } from '../../layers/dropout.ts';
 import { override } from '../override.ts';
 
 type Shape = (number | null)[];
@@ -16,6 +17,12 @@ interface Conv1D extends Shaped {
   strides: number[];
   dilationRate: number[];
   call: (inputs: core.Tensor | core.Tensor[], options: object) => core.Tensor;
+}
+
+interface Dropout {
+  rate: number;
+  getNoiseShape: (input: core.Tensor) => Shape | null | undefined;
+  call: (inputs: core.Tensor | core.Tensor[], options: { training?: boolean }) => core.Tensor | core.Tensor[];
 }
 
 interface Configured {
@@ -36,6 +43,7 @@ export const activityRegularizerOf = (layer: object) => activityRegularizers.get
  */
 export function patchLayers(): void {
   patchConfigs();
+  patchDropout();
 
   // TensorFlow.js refuses to call or to load a layer that has an activity regularizer. So hide it from the layer, and
   // thus from the export, which does not need it.
@@ -45,11 +53,6 @@ export function patchLayers(): void {
       activityRegularizers.set(this, regularizer);
     },
   });
-
-  // Ignore a dropout layer's own seed, and use the job's seed instead. With its own seed, the layer would drop the same
-  // units in every step.
-  const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
-  Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
 
   const reshape = Object.getPrototypeOf(layers.reshape({ targetShape: [1] })) as Reshape;
   const reshaped = reshape.computeOutputShape;
@@ -77,6 +80,22 @@ export function patchLayers(): void {
     ]);
     using _valid = override<Conv1D>(this, { padding: 'valid' });
     return call.call(this, padded, options);
+  };
+}
+
+function patchDropout(): void {
+  const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as Dropout;
+  // Ignore a dropout layer's own seed, and use the job's seed instead. With its own seed, the layer would drop the same
+  // units in every step.
+  Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
+
+  // The tracer needs no numbers for a mask, and TensorFlow.js would draw one for each element of the input.
+  const { call } = dropout;
+  dropout.call = function patched(this: Dropout, inputs, options) {
+    const [x, ...others] = [inputs].flat();
+    const drops = options.training === true && this.rate > 0 && this.rate < 1;
+    const masksEachElement = drops && others.length === 0 && !this.getNoiseShape(x!);
+    return masksEachElement ? withDropout(x!, this.rate) : call.call(this, inputs, options);
   };
 }
 

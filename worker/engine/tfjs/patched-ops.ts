@@ -1,9 +1,11 @@
 import * as core from '@tensorflow/tfjs-core';
+import { withDropout } from '../../layers/dropout.ts';
 
 type TensorOrLike = core.Tensor | core.TensorLike;
 
 /** Like `tf.dropout`, but ignores the `seed` argument. With a fixed seed, every step would get the same mask. */
-const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
+const dropout: typeof core.dropout = (x, rate, noiseShape) =>
+  x instanceof core.Tensor && noiseShape === undefined ? withDropout(x, rate) : core.dropout(x, rate, noiseShape);
 
 /** A differentiable version of `tf.divNoNan`. The gradient is 0 for elements with b = 0. */
 function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
