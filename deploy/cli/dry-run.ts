@@ -45,7 +45,8 @@ export async function dryRunJob<Task extends DryRunTask>(
   using progress = showProgress(job.name, task.kind === 'validate' ? /^tokenizing/ : /^(?!loading)/);
   let waiting: NodeJS.Timeout | undefined;
   // Advice builds the model again for each alternative, and one notice is enough for all of them.
-  const warnedParts = new Set<string>();
+  // A built-in program needs none for its model, which is slow only because it is large.
+  const warnedParts = new Set(request.job.spec.training.program.builtin === undefined ? [] : ['model']);
   const warnOf = (part: string) => {
     warnedParts.add(part);
     const problem = `${part} of the program has not returned for ${warnAfterMs / 1000} s`;

@@ -234,7 +234,7 @@ export async function planTraining(
       extraBytes: globalNormBytes,
     }),
     captured,
-    ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder],
+    ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder, ...cappedHeadroom(planner, chosen.peakBytes)],
     notes: [
       ...describeLora(described.model),
       ...describeRowPacking(planned.rowPacking),
@@ -258,6 +258,14 @@ export async function planTraining(
         },
       }),
   };
+}
+
+function cappedHeadroom({ request, capacityBytes }: Planner, planBytes: number): string[] {
+  const { requestedHeadroomBytes = 0 } = request;
+  const spareBytes = capacityBytes - planBytes;
+  if (requestedHeadroomBytes <= spareBytes) return [];
+  const problem = `memory.headroom is ${formatBytes(requestedHeadroomBytes)}, but the plan leaves only ${formatBytes(spareBytes)}`;
+  return [`${problem} of the GPU for it; lower the setting, or make room with a lower memory.budget`];
 }
 
 function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, poolBytes: number): MemoryAccount {

@@ -59,6 +59,8 @@ export interface MemoryOptions {
   roomyBytesOn?: ((ranks: Ranks) => number) | undefined;
   /** The job's `memory.budget` setting. Unlike `budgetBytes`, it is not capped at the GPU's capacity. */
   requestedBudgetBytes?: number | undefined;
+  /** The job's `memory.headroom` setting. */
+  requestedHeadroomBytes?: number | undefined;
   /**
    * Reserves the GPU memory pool before a plan is compiled. Returns the pool's size, which is at least `peakBytes`.
    * @throws EngineError `outOfMemory` if other processes hold too much of the GPU's memory
@@ -95,6 +97,7 @@ export function memoryOptionsOf(
 ): MemoryOptions {
   const requestedBytes = parseQuantity(budget);
   if (memory === undefined) return { budgetBytes: requestedBytes };
+  const headroomBytes = parseQuantity(headroom);
   const budgetBytesOn = (on: Ranks) => Math.min(capacityOf(memory, on), requestedBytes ?? defaultBudgetOf(memory, on));
   const budgetBytes = budgetBytesOn(ranks);
   const reservePool = (
@@ -107,7 +110,7 @@ export function memoryOptionsOf(
     const planned: PlannedMemory = {
       bytes: reservesBudget ? budgetBytes : peakBytes,
       omitsConvolutionWorkspaces: hasConvolutions && !reservesBudget,
-      headroomBytes: parseQuantity(headroom),
+      headroomBytes,
     };
     // Apply the rank's limit last. The limit caps only the pool, so the driver needs no spare memory within the limit.
     const capacityBytes = capacityOf({ totalBytes: memory.totalBytes }, ranks, freeBytes);
@@ -126,8 +129,9 @@ export function memoryOptionsOf(
   };
   // A job that states only its budget has said how much of the GPU it wants to fill.
   const wantsHeadroom = requestedBytes === undefined || headroom !== undefined;
-  const roomyBytesOn = wantsHeadroom ? (on: Ranks) => roomyBytesOf(memory, on, parseQuantity(headroom)) : undefined;
-  return { budgetBytes, budgetBytesOn, roomyBytesOn, requestedBudgetBytes: requestedBytes, reservePool };
+  const roomyBytesOn = wantsHeadroom ? (on: Ranks) => roomyBytesOf(memory, on, headroomBytes) : undefined;
+  const requested = { requestedBudgetBytes: requestedBytes, requestedHeadroomBytes: headroomBytes };
+  return { budgetBytes, budgetBytesOn, roomyBytesOn, ...requested, reservePool };
 }
 
 /** The most memory that XLA needs to autotune a single matmul or convolution in `segments`. */

@@ -32,7 +32,7 @@ const jobs = fc.record({
   sequenceLength: fc.constantFrom(64, 256, 1024),
   precision: fc.constantFrom('BFloat16', 'Float32'),
   budgetMib: fc.constantFrom(44, 64, 128, 600),
-  memoryLimit: fc.constantFrom(undefined, '4Gi'),
+  memoryLimit: fc.constantFrom<string | undefined>(undefined, '4Gi'),
   sharding: fc.constantFrom('Auto', 'None', 'Full'),
 });
 type Job = typeof jobs extends fc.Arbitrary<infer Value> ? Value : never;
@@ -144,6 +144,15 @@ describe('the advice of hayate plan', function () {
     const [{ alternatives } = assert.fail()] = (await compare(runOf(starved), { gpus: [gpu] })).tables;
     const [first] = alternatives;
     assert.deepEqual([Object.keys(first!.change), first!.stepSeconds], [['podMemoryGib'], stepSecondsOf(ample)]);
+  });
+
+  it('names more host memory if a job shards its frozen weights only for lack of that @slow', async () => {
+    const job: Job = { ...frozen, budgetMib: 600 };
+    const planWith = (memoryLimit: string) => predict(runOf(manifestOf({ ...job, memoryLimit })), { gpu });
+    const { hostBytes } = await planWith('64Gi');
+    const memoryLimit = String(hostBytes - 2 ** 24);
+    assert.equal((await planWith(memoryLimit)).sharding, 'Full');
+    assert.match((await checkedAdvice({ ...job, memoryLimit })).join(), /\d+Gi of memory for each pod/);
   });
 
   it('comes true for any job: the changed manifest fits, at the advised time @slow', async () => {

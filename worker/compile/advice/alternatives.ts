@@ -49,7 +49,7 @@ type Goal = 'speed' | 'memory';
 
 const alternatives: readonly [Propose, ...Goal[]][] = [
   [fewerPods, 'speed'],
-  [offloading, 'speed', 'memory'],
+  [hostMemory, 'speed', 'memory'],
   [automaticSharding, 'speed', 'memory'],
   [exactGradients, 'memory'],
   [morePods, 'memory'],
@@ -129,24 +129,40 @@ function fewerPods({ planner }: AdvisedJob): Proposal[] {
   return proposals;
 }
 
-/** If the compiled plan needs more than its estimate, the job offloads a little more. */
-const requestMargin = 1.05;
+const unlimitedHost = { hostBytes: Infinity, offloadingHostBytes: Infinity, offloading: 'Allowed' } as const;
 
-async function offloading({ planner, plan: own, budgetShare }: AdvisedJob): Promise<Proposal[]> {
-  const { machine, request } = planner;
-  const fits = canRun(own, machine);
-  if (machine.deviceBytes === Infinity) return [];
-  // The job's own search settles for a slow plan if the pod's memory covers no other.
-  const { search } = fits ? planner.with({ pod: { ...request.pod, memoryBytes: Infinity } }) : planner;
+/** A job's own search settles for a slow plan, or for none, if the pod's memory covers no other. */
+async function hostMemory({ planner, plan: own, budgetShare }: AdvisedJob): Promise<Proposal[]> {
+  const { machine } = planner;
   const budgetBytes = budgetShare * machine.deviceBytes;
-  const plan = await search.chooseOffloaded(budgetBytes);
-  if (plan === undefined || plan.deviceBytes > budgetBytes) return [];
-  const withEnoughMemory = { ...machine, offloadingHostBytes: Infinity };
-  if (!canRun(plan, withEnoughMemory) || (fits && !isBetter(plan, own, withEnoughMemory))) return [];
+  const unlimited = { ...machine, ...unlimitedHost, deviceBytes: budgetBytes };
+  const isWorthwhile = (plan: Candidate | undefined): plan is Candidate =>
+    plan !== undefined && canRun(plan, unlimited) && (!canRun(own, machine) || isBetter(plan, own, unlimited));
+  if (!canRun(own, machine)) {
+    const plan = await planner.search.chooseOffloaded(budgetBytes);
+    return isWorthwhile(plan) ? offloading(planner, own, plan) : [];
+  }
 
+  const search = planner.search.withLimits(unlimitedHost);
+  const best = await search.choose(budgetBytes);
+  const offloaded = best.offloadedBytes !== undefined && isWorthwhile(best) ? offloading(planner, own, best) : [];
+  // A job that may offload would do so with more memory too.
+  if (best.offloadedBytes !== undefined && machine.offloading === 'Allowed') return offloaded;
+  const resident = await search.chooseResident(budgetBytes);
+  if (resident.hostBytes <= machine.hostBytes || !isWorthwhile(resident)) return offloaded;
+  const podMemoryGib = requestGibOf(resident);
+  return [{ ...exact(`${podMemoryGib}Gi of memory for each pod`, { podMemoryGib }), plan: resident }, ...offloaded];
+}
+
+/** The compiled plan may need more than its estimate, and then offloads a little more. */
+const requestMargin = 1.05;
+const requestGibOf = ({ hostBytes }: Candidate) => Math.ceil((requestMargin * hostBytes) / 2 ** 30);
+
+/** Says what the job needs to get `plan`, which offloads. */
+function offloading({ machine, request }: Planner, own: Candidate, plan: Candidate): Proposal[] {
   const change: Change = {};
   const steps: string[] = [];
-  if (fits && own.offloadedBytes === undefined && machine.offloading !== 'Allowed') {
+  if (canRun(own, machine) && own.offloadedBytes === undefined && machine.offloading !== 'Allowed') {
     change.offloading = 'Allowed';
     steps.push('set memory.offloading: Allowed');
   } else if (machine.offloading === 'Never') {
@@ -155,7 +171,7 @@ async function offloading({ planner, plan: own, budgetShare }: AdvisedJob): Prom
   }
   let name = 'memory.offloading: Allowed';
   if (!canRun(plan, machine)) {
-    change.podMemoryGib = Math.ceil((requestMargin * plan.hostBytes) / 2 ** 30);
+    change.podMemoryGib = requestGibOf(plan);
     const declaredBytes = request.pod?.memoryBytes;
     const instead = declaredBytes === undefined ? '' : ` instead of ${formatBytes(declaredBytes)}`;
     steps.push(`request ${change.podMemoryGib}Gi of memory${instead} in workers.template`);

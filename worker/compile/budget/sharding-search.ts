@@ -72,6 +72,11 @@ export class ShardingSearch {
     this.#machine = machine;
   }
 
+  /** The same search within other limits. It shares the estimates, which do not depend on them. */
+  withLimits(limits: Pick<Machine, 'hostBytes' | 'offloadingHostBytes' | 'offloading'>): ShardingSearch {
+    return new ShardingSearch(this.#options, this.#costs, { ...this.#machine, ...limits });
+  }
+
   /** The strategy to use without a search. Defined only if there is no budget and only one kind of sharding. */
   get onlyStrategy(): Strategy | undefined {
     const kinds = new Set(this.spaces.flatMap(({ sharding }) => sharding));
