@@ -234,7 +234,7 @@ export async function planTraining(
       extraBytes: globalNormBytes,
     }),
     captured,
-    ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder, ...cappedHeadroom(planner, chosen.peakBytes)],
+    ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder, ...cappedHeadroom(planner, chosen)],
     notes: [
       ...describeLora(described.model),
       ...describeRowPacking(planned.rowPacking),
@@ -260,12 +260,14 @@ export async function planTraining(
   };
 }
 
-function cappedHeadroom({ request, capacityBytes }: Planner, planBytes: number): string[] {
+function cappedHeadroom({ request, capacityBytes }: Planner, { peakBytes, plan }: CompiledPlan): string[] {
   const { requestedHeadroomBytes = 0 } = request;
-  const spareBytes = capacityBytes - planBytes;
+  const spareBytes = capacityBytes - peakBytes;
   if (requestedHeadroomBytes <= spareBytes) return [];
   const problem = `memory.headroom is ${formatBytes(requestedHeadroomBytes)}, but the plan leaves only ${formatBytes(spareBytes)}`;
-  return [`${problem} of the GPU for it; lower the setting, or make room with a lower memory.budget`];
+  const roomyBytes = capacityBytes - requestedHeadroomBytes;
+  const budget = `, or ask for a smaller plan with memory.budget: ${Math.floor(roomyBytes / 2 ** 20)}Mi`;
+  return [`${problem} of the GPU for it; lower the setting${roomyBytes > plan.baseBytes ? budget : ''}`];
 }
 
 function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, poolBytes: number): MemoryAccount {

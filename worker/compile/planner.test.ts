@@ -334,15 +334,15 @@ describe('Planner', function () {
     it('warns of a memory.headroom for which the GPU has no room, unless a lower budget makes it', async () => {
       const l4 = estimatedTarget({ device: 'gpu', precision: 'tf32' }, true, gpuModelOf('NVIDIA L4'));
       const ranks = { worldSize: 1, ranksPerPod: 1 };
-      const warningsOf = async (memory: { budget?: string }) => {
+      const warningsOf = async (memory: { budget?: string; headroom?: string }) => {
         const options = memoryOptionsOf({ headroom: '19Gi', ...memory }, l4, ranks);
         return (await plan({ ...options, ranks, batchSize: 2 ** 20 }, l4)).ignoredSettings.join();
       };
-      assert.match(
-        await warningsOf({}),
-        /^memory\.headroom is 19\.0 GiB, but the plan leaves only .* lower memory\.budget$/,
-      );
-      assert.equal(await warningsOf({ budget: '1Gi' }), '');
+      const warning = await warningsOf({});
+      const advice = /^memory\.headroom is 19\.0 GiB, but the plan leaves only .* memory\.budget: (\d+Mi)$/;
+      const [, budget] = advice.exec(warning) ?? assert.fail(warning);
+      assert.equal(await warningsOf({ budget }), '');
+      assert.match(await warningsOf({ headroom: '1Ti' }), /lower the setting$/);
     });
 
     it('plans again, and says why, if the compiled plan exceeds it', async () => {

@@ -79,7 +79,7 @@ describe('adviceLines', () => {
     const doubled = { ...faster, name: 'training.globalBatchSize: 128', globalBatchSize: 128, changesResult: true };
     assert.deepEqual(linesOf(onePod, doubled), [
       '  advice    1 worker would be faster (1.5×): about 8.00 s per step. A pod then needs 200Gi of host memory.',
-      '            training.globalBatchSize: 128 would be faster (3.0×): about 8.00 s per step. It changes the result.',
+      '            training.globalBatchSize: 128 would be faster (3.0× per sample): about 8.00 s per step. It changes the result.',
     ]);
   });
 

@@ -112,8 +112,9 @@ function adviceText(alternative: EstimatedAlternative, { forecast, globalBatchSi
   const { computeSeconds, exposedSeconds, podMemoryBytes = Infinity } = forecast;
   const speedup = ((alternative.globalBatchSize / globalBatchSize) * (computeSeconds + exposedSeconds)) / stepSeconds;
   const lacksMemory = podHostBytes > podMemoryBytes && change.podMemoryGib === undefined;
+  const unit = alternative.globalBatchSize === globalBatchSize ? '' : ' per sample';
   return [
-    `${name} would be faster (${speedup.toFixed(1)}×): about ${formatSeconds(stepSeconds)} per step.`,
+    `${name} would be faster (${speedup.toFixed(1)}×${unit}): about ${formatSeconds(stepSeconds)} per step.`,
     ...(lacksMemory ? [`A pod then needs ${memoryRequest(podHostBytes)} of host memory.`] : []),
     ...(changesResult ? ['It changes the result.'] : []),
   ].join(' ');

@@ -145,13 +145,16 @@ async function hostMemory({ planner, plan: own, budgetShare }: AdvisedJob): Prom
 
   const search = planner.search.withLimits(unlimitedHost);
   const best = await search.choose(budgetBytes);
-  const offloaded = best.offloadedBytes !== undefined && isWorthwhile(best) ? offloading(planner, own, best) : [];
+  const withOffloading = best.offloadedBytes !== undefined && isWorthwhile(best) ? offloading(planner, own, best) : [];
   // A job that may offload would do so with more memory too.
-  if (best.offloadedBytes !== undefined && machine.offloading === 'Allowed') return offloaded;
+  if (best.offloadedBytes !== undefined && machine.offloading === 'Allowed') return withOffloading;
   const resident = await search.chooseResident(budgetBytes);
-  if (resident.hostBytes <= machine.hostBytes || !isWorthwhile(resident)) return offloaded;
+  if (resident.hostBytes <= machine.hostBytes || !isWorthwhile(resident)) return withOffloading;
   const podMemoryGib = requestGibOf(resident);
-  return [{ ...exact(`${podMemoryGib}Gi of memory for each pod`, { podMemoryGib }), plan: resident }, ...offloaded];
+  return [
+    { ...exact(`${podMemoryGib}Gi of memory for each pod`, { podMemoryGib }), plan: resident },
+    ...withOffloading,
+  ];
 }
 
 /** The compiled plan may need more than its estimate, and then offloads a little more. */
