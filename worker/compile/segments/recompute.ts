@@ -7,7 +7,8 @@ import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
  *
  * - Reshapes.
  * - Nodes that do not depend on the batch, such as dropout masks, except contractions (matmuls and convolutions).
- * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization.
+ * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization. These
+ *   include a split, whose parts would otherwise be copied and then count as several activations.
  *
  * A function of two activations, such as a residual sum, is saved, because recomputing it would keep both operands in
  * memory. An activation between two contractions is saved too. XLA cannot fuse its recomputation into the second
@@ -28,10 +29,12 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
     const operands = inputsOf(node).filter((id) => activations.has(id));
     const saved = new Set(operands.flatMap((id) => sources.get(id) ?? [id]));
     const large = [...saved].filter((id) => 2 * sizeOf(id) > sizeOf(output));
-    const isBetween = factors.has(output) && large.some((id) => products.has(id));
-    const isCheap = recycling && node.role === 'forward' && isFusible(node) && large.length <= 1 && !isBetween;
+    const isBetween = node.outputs.some((id) => factors.has(id)) && large.some((id) => products.has(id));
+    const fuses = isFusible(node) || node.kernel === 'SplitV';
+    const isCheap = recycling && node.role === 'forward' && fuses && large.length <= 1 && !isBetween;
     const isFree = node.kernel === 'Reshape' || node.kernel === 'BatchNormMovingAverages';
-    if (compared.has(output) || !(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
+    const isCompared = node.outputs.some((id) => compared.has(id));
+    if (isCompared || !(isFree || (operands.length === 0 ? !isContraction(node) : isCheap))) continue;
     recomputed.add(node);
     for (const id of node.outputs) sources.set(id, large);
   }
