@@ -76,12 +76,21 @@ async function runStages(queueName?: string): Promise<void> {
 
   if (queueName !== undefined) return;
   const rows = await evaluate(onTestNode('chat-dpo.yaml', endpoint, undefined), folder.path);
-  const margin = rows.reduce((sum, row) => sum + row.chosenReward - row.rejectedReward, 0) / rows.length;
-  assert.ok(Math.abs(margin - validations.at(-1).metrics.rewardMargin) < 1e-4, `${margin} in ${rows.length} rows`);
+  // The evaluation has every row of the file, and the job has validated on those that it held out.
+  const heldOut = rows.filter(({ trained }) => !trained);
+  assert.deepEqual([rows.length, heldOut.length], [20, 2]);
+  const margin = heldOut.reduce((sum, row) => sum + row.chosenReward - row.rejectedReward, 0) / heldOut.length;
+  assert.ok(Math.abs(margin - validations.at(-1).metrics.rewardMargin) < 1e-4, `the margin is ${margin}`);
+}
+
+interface RowResult {
+  chosenReward: number;
+  rejectedReward: number;
+  trained: boolean;
 }
 
 /** Evaluates a finished job on the cluster, and fetches the result of each row from the volume. */
-async function evaluate(job: object, folder: string): Promise<{ chosenReward: number; rejectedReward: number }[]> {
+async function evaluate(job: object, folder: string): Promise<RowResult[]> {
   const manifest = path.join(folder, 'job.json');
   writeFileSync(manifest, JSON.stringify(job));
   const printed = await run('npx', ['hayate', 'evaluate', manifest, '--submit', '--data', '/data/preferences.jsonl']);
