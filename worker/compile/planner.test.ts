@@ -340,7 +340,7 @@ describe('Planner', function () {
       };
       const warning = await warningsOf({});
       const advice = /^memory\.headroom is 19\.0 GiB, but the plan leaves only .* memory\.budget: (\d+Mi)$/;
-      const [, budget] = advice.exec(warning) ?? assert.fail(warning);
+      const [, budget = ''] = advice.exec(warning) ?? assert.fail(warning);
       assert.equal(await warningsOf({ budget }), '');
       assert.match(await warningsOf({ headroom: '1Ti' }), /lower the setting$/);
     });
