@@ -45,7 +45,7 @@ export async function dryRunJob<Task extends DryRunTask>(
   using progress = showProgress(job.name, task.kind === 'validate' ? /^tokenizing/ : /^(?!loading)/);
   let waiting: NodeJS.Timeout | undefined;
   // Advice builds the model again for each alternative, and one notice is enough for all of them.
-  // A built-in program needs none for its model, which is slow only because it is large.
+  // The model of a built-in program gets no notice, because it is slow only if it is large.
   const warnedParts = new Set(request.job.spec.training.program.builtin === undefined ? [] : ['model']);
   const warnOf = (part: string) => {
     warnedParts.add(part);

@@ -7,8 +7,8 @@ import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
  *
  * - Reshapes.
  * - Nodes that do not depend on the batch, such as dropout masks, except contractions (matmuls and convolutions).
- * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization. These
- *   include a split, whose parts would otherwise be copied and then count as several activations.
+ * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization. A
+ *   split counts as such a function, because saving its parts would copy them.
  *
  * A function of two activations, such as a residual sum, is saved, because recomputing it would keep both operands in
  * memory. An activation between two contractions is saved too. XLA cannot fuse its recomputation into the second
